@@ -10,6 +10,7 @@ import {
   leaseCall,
   leaseSubject,
   PollInterrupted,
+  type RetryOptions,
 } from "./cluster.js";
 import { LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout } from "./errors.js";
 import { type LongPolls, PARK_MS, type Waiter } from "./polls.js";
@@ -132,6 +133,7 @@ export class Acquisition {
       body,
       headers: { "idempotency-key": this.key },
       holdMs: 0,
+      failsFast: false,
       batch: { path: ACQUIRE_BATCH, fields: { resource: isPool ? undefined : this.name, key: this.key } },
     };
   }
@@ -139,15 +141,19 @@ export class Acquisition {
   /** Acquires, and waits in the queue across requests and nodes. Call `abandon` after a failure. */
   async run(patienceMs: number, holdMsUsual: number): Promise<Grant> {
     this.signal.throwIfAborted();
-    const leftMs = Math.max(this.began + this.timeoutMs + GRACE_MS - now(), LAST_POLL_MS);
-    const first = this.cluster.start(this.#call, Math.min(attemptMs(patienceMs), leftMs), this.signal);
-    try {
-      const grant = this.#immediateGrant(await first.result);
-      if (grant) return grant;
-    } catch {
-      // The first poll gets the same error, and handles it.
+    // With a fallback, such a failure could start an outage.
+    this.#call.failsFast = this.timeoutMs === 0 && !this.hasFallback;
+    if (!this.#isNodeOverloaded) {
+      const leftMs = Math.max(this.began + this.timeoutMs + GRACE_MS - now(), LAST_POLL_MS);
+      const first = this.cluster.start(this.#call, Math.min(attemptMs(patienceMs), leftMs), this.signal);
+      try {
+        const grant = this.#immediateGrant(await first.result);
+        if (grant) return grant;
+      } catch {
+        // The first poll gets the same error, and handles it.
+      }
+      this.#first = first;
     }
-    this.#first = first;
     for (let requeues = 0; ; requeues++) {
       try {
         return await this.#queue(patienceMs, holdMsUsual);
@@ -156,6 +162,11 @@ export class Acquisition {
         this.#renew();
       }
     }
+  }
+
+  get #isNodeOverloaded(): boolean {
+    const { nodes } = this.cluster;
+    return nodes.overload.applies(nodes.first(this.#call.subject));
   }
 
   /** Returns the grant in a first response that needs nothing else, as most do. */
@@ -261,6 +272,8 @@ export class Acquisition {
     this.#first = undefined;
     if (!first) signal.throwIfAborted();
     const started = first?.sentAt ?? now();
+    // An overloaded node decides few acquires, so one that it decides at any time of this poll counts.
+    const windowMs = this.#isNodeOverloaded ? Infinity : budgetMs - ATTEMPT_MS.fair;
     let requiredMs = 0;
     const onUncertain = () => {
       this.#uncertain = true;
@@ -281,7 +294,7 @@ export class Acquisition {
       else if (endsAcquire(error)) {
         this.#recordServed();
         this.#forget(error);
-      } else if (error instanceof Unavailable && this.#isOverload(error, started, budgetMs)) {
+      } else if (error instanceof Unavailable && this.#servesOthers(error, started, windowMs)) {
         this.#failingSince = Math.min(this.#failingSince, started);
         await sleep(this.#overloadBackoff(error, requiredMs, deadline), signal);
         return undefined;
@@ -305,9 +318,9 @@ export class Acquisition {
   }
 
   /** Returns true if nodes kept deciding other acquires of the resource while this one failed. That is no outage. */
-  #isOverload({ code }: Unavailable, started: number, budgetMs: number): boolean {
+  #servesOthers({ code }: Unavailable, started: number, windowMs: number): boolean {
     const servedAt = this.cluster.servedAt.get(this.name) ?? -Infinity;
-    return servedAt > Math.max(started, now() - budgetMs + ATTEMPT_MS.fair) && code !== NOT_ENABLED;
+    return servedAt > Math.max(started, now() - windowMs) && code !== NOT_ENABLED;
   }
 
   /** Returns the delay before an acquire that failed in an overload is repeated. Throws if its time is up. */
@@ -367,13 +380,21 @@ export class Acquisition {
 
   /** Releases, in the background, any lease or queue position that this acquire left behind. */
   abandon(): void {
-    if (this.#lease !== undefined || this.#uncertain) this.cluster.background(this.#release());
+    if (this.#lease === undefined && !this.#uncertain) return;
+    if (!(this.#isNodeOverloaded && this.#defer())) this.cluster.background(this.#release());
+  }
+
+  /** Defers a cleanup by key, unless the caller chose the key, which may be in use again by its turn. */
+  #defer(): boolean {
+    if (this.#lease !== undefined || this.#hasGivenKey) return false;
+    const send = () => this.#releaseDeferred();
+    return this.releases.deferred.add({ name: this.name, subject: this.#call.subject, send });
   }
 
   /** Repeats the acquire with its key, which is the only way to find a lease whose id never arrived. */
-  async #find(): Promise<LeaseView> {
+  async #find(call: Call, options: RetryOptions = {}): Promise<LeaseView> {
     try {
-      return this.#read(await this.cluster.call(this.#call, { detached: true }));
+      return this.#read(await this.cluster.call(call, { ...options, detached: true }));
     } catch (error) {
       if (error instanceof LeaseLost) this.#forget(error);
       if (this.#lease === undefined) throw error;
@@ -383,15 +404,32 @@ export class Acquisition {
 
   async #release(): Promise<void> {
     try {
-      const view = this.#lease ?? (await this.#find());
-      // Another acquire with the caller's key may be using the lease.
-      const marks = this.#hasGivenKey ? {} : { unused: true, extended: this.#mayBeExtended };
-      const report = { used: zero(this.load), ...marks };
-      await this.releases.send(new Release(this.releases, view, report), Infinity, true);
+      const view = this.#lease ?? (await this.#find(this.#call));
+      await this.releases.send(this.#unused(view), Infinity, true);
     } catch (error) {
-      // There was nothing to release, or it expires.
-      if (!(error instanceof RateQueueError)) throw error;
+      if (error instanceof Unavailable) this.#defer();
+      // After any other error there is nothing to release.
+      else if (!(error instanceof RateQueueError)) throw error;
     }
+  }
+
+  /** Resolves to false if no node responded. It makes one attempt, because retries would split the batch. */
+  async #releaseDeferred(): Promise<boolean> {
+    const { batch } = this.#call;
+    const call = { ...this.#call, failsFast: false, batch: batch && { ...batch, group: "deferred" } };
+    try {
+      const view = await this.#find(call, { budgetMs: ATTEMPT_MS.max, share: 1 });
+      await this.releases.sendInBackground(this.#unused(view), Infinity, true);
+      return true;
+    } catch (error) {
+      return !(error instanceof Unavailable);
+    }
+  }
+
+  #unused(view: LeaseView): Release {
+    // Another acquire with the caller's key may be using the lease.
+    const marks = this.#hasGivenKey ? {} : { unused: true, extended: this.#mayBeExtended };
+    return new Release(this.releases, view, { used: zero(this.load), ...marks });
   }
 }
 

@@ -176,10 +176,12 @@ export class RateQueue implements AsyncDisposable {
     await Promise.allSettled(this.#pending.values());
     for (const holder of holders) if (holder.cluster === this.#cluster) holder.revoke();
     this.#releases.retries.tryLast();
+    this.#releases.deferred.isHurried = true;
     // A release gets the time for which its caller would have waited, too.
     const extraMs = this.#cluster.settings.backgroundRelease ? BUDGET_MS : 0;
     await this.#cluster.close(CLOSE_MS + extraMs, this.#closed);
     this.#releases.retries.giveUp(this.#closed.message);
+    this.#releases.deferred.giveUp(this.#closed.message);
   }
 
   [Symbol.asyncDispose](): Promise<void> {

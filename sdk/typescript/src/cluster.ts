@@ -3,7 +3,8 @@
  *
  * A request keeps one idempotency key. After a connection failure, a 5xx or `too-many-requests` it
  * goes to the next node, with exponential backoff and jitter. Once one attempt may have taken
- * effect, the whole request may have.
+ * effect, the whole request may have. At an overloaded node, an attempt gets all of the time that is
+ * left.
  *
  * An attempt costs the budget at most its timeout, and a backoff at most its delay. Any more time was
  * spent in this process, waiting for a socket or behind a busy event loop, and says nothing about the
@@ -86,25 +87,25 @@ export class Cluster {
   readonly outages: Outages;
   /** The time at which a node last decided an acquire, by resource or pool. */
   readonly servedAt = new Recent<number>();
+  readonly closed = new Cancellation();
   readonly #transport: Transport;
   readonly #batcher: Batcher;
   readonly #warned = new Recent<true>();
   readonly #tasks = new Set<Promise<unknown>>();
-  readonly #closed = new Cancellation();
 
   constructor(readonly settings: Settings) {
     this.nodes = new Nodes(settings.urls);
-    this.#transport = new Transport(settings);
-    this.probes = new Probes(this.nodes, this.#transport, this.#closed);
+    this.#transport = new Transport(settings, this.nodes);
+    this.probes = new Probes(this.nodes, this.#transport, this.closed);
     this.outages = new Outages(this.nodes);
-    this.#batcher = new Batcher(this.#transport, this.#closed);
+    this.#batcher = new Batcher(this.#transport, this.closed);
   }
 
   /** Returns the first successful response. Throws the server's error, `PollInterrupted` or `Unavailable`. */
   async call(call: Call, options: RetryOptions = {}): Promise<Reply> {
     const { budgetMs = this.settings.patienceMs, share } = options;
     let { until = Infinity, first } = options;
-    const signal = options.signal ?? this.#closed;
+    const signal = options.signal ?? this.closed;
     const failures = new Failures(this.nodes.urls);
     let deadline = Math.min((first?.sentAt ?? now()) + (call.holdMs ?? 0) + budgetMs, until);
     let left = budgetMs;
@@ -117,7 +118,10 @@ export class Cluster {
 
     for (;;) {
       const holdMs = call.holdMs ?? 0;
-      const allowed = attemptMs(left, share);
+      // Extends and long polls keep their shares, because a lease or a queue position depends on them.
+      const mayWait = !first && !holdMs && share === undefined;
+      const isPatient = mayWait && this.nodes.deservesPatience(this.nodes.first(call.subject));
+      const allowed = attemptMs(left, isPatient ? 1 : share);
       // A rushed last attempt could time out and turn a certain "no effect" into an unknown outcome.
       const isRushed = allowed <= ATTEMPT_MS.fair && failures.wereRejections;
       const limit = holdMs + (isRushed ? ATTEMPT_MS.last : allowed);
@@ -125,6 +129,10 @@ export class Cluster {
       first = undefined;
       const { url, sentAt, timeoutMs } = attempt;
       const reply = await this.#complete(attempt, call, signal);
+
+      const isLate =
+        "failure" in reply ? reply.failure === "timeout" : isPatient && now() - reply.sentAt > timeoutMs / 2;
+      if (isLate) this.nodes.overload.recordLate(url);
 
       let error: Unavailable;
       if ("failure" in reply) {
@@ -187,7 +195,10 @@ export class Cluster {
       if (apiKey.value === attempt.key && ca.value === attempt.ca) return reply;
       return await this.#batcher.send(url, call, timeoutMs, signal);
     } catch (error) {
-      if (now() - sentAt >= (call.holdMs ?? 0) + HUNG_MS) this.nodes.silent(url);
+      if (now() - sentAt >= (call.holdMs ?? 0) + HUNG_MS) {
+        this.nodes.silent(url);
+        this.nodes.overload.recordLate(url);
+      }
       throw error;
     }
   }
@@ -221,7 +232,7 @@ export class Cluster {
   background(task: Promise<unknown>): void {
     const tracked = task
       .catch((error) => {
-        if (!this.#closed.aborted) this.warn(messageOf(error));
+        if (!this.closed.aborted) this.warn(messageOf(error));
       })
       .finally(() => this.#tasks.delete(tracked));
     this.#tasks.add(tracked);
@@ -230,12 +241,12 @@ export class Cluster {
 
   /** Waits up to `graceMs` for background tasks, then cancels them and closes all connections. */
   async close(graceMs: number, reason: RateQueueError): Promise<void> {
-    const timeout = sleep(graceMs, this.#closed).catch(() => {});
+    const timeout = sleep(graceMs, this.closed).catch(() => {});
     const drained = async () => {
       while (this.#tasks.size > 0) await Promise.all(this.#tasks);
     };
     await Promise.race([drained(), timeout]);
-    this.#closed.abort(reason);
+    this.closed.abort(reason);
     this.#transport.close();
   }
 }

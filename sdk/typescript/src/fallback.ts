@@ -40,7 +40,8 @@ export class Fallback {
     const { outages, probes } = this.cluster;
     acquisition.hasFallback = true;
     for (;;) {
-      let outage = outages.of(name);
+      // An acquire that the fallback would only fail tries the nodes, one of which may return in time.
+      let outage = outages.of(name, () => this.#canGrant(acquisition, localLoad, choice));
       if (!outage) {
         try {
           // Short polls notice a hung node sooner.
@@ -69,6 +70,13 @@ export class Fallback {
         return { view, validUntil: Infinity, releaseLocal };
       }
     }
+  }
+
+  #canGrant({ resources }: Acquisition, load: Load, choice: Choice): boolean {
+    if (choice === "allow") return true;
+    return resources.some(
+      (each) => (this.#share(each, choice)?.limiter.waitMs(load, now()) ?? Infinity) < Infinity,
+    );
   }
 
   #warn(name: string, choice: Choice, { message }: Unavailable): void {

@@ -1,3 +1,4 @@
+import { Overload, SILENT_MS } from "./overload.js";
 import { Recent } from "./recent.js";
 import { now } from "./time.js";
 
@@ -19,6 +20,7 @@ const FAILBACK_MS = 20_000;
  * *unreachable*, and comes last.
  */
 export class Nodes {
+  readonly overload = new Overload();
   readonly #leaders = new Recent<string>();
   readonly #suspects = new Map<string, { failedAt: number; probeAt: number }>();
   readonly #reachedAt = new Map<string, number>();
@@ -48,6 +50,16 @@ export class Nodes {
   responded(url: string, sentAt: number): void {
     this.reachable(url);
     if (sentAt >= (this.#suspects.get(url)?.failedAt ?? Infinity)) this.#suspects.delete(url);
+  }
+
+  /** Returns true if a node is overloaded and still responds, so its timeouts are no sign of dead sockets. */
+  isSlow(url: string): boolean {
+    return this.overload.applies(url) && now() < (this.#reachedAt.get(url) ?? -Infinity) + SILENT_MS;
+  }
+
+  /** Returns true if a node is overloaded, and an attempt need not leave time for another node. */
+  deservesPatience(url: string): boolean {
+    return this.urls.length === 1 ? this.overload.applies(url) : this.isSlow(url);
   }
 
   reachable(url: string): void {

@@ -25,8 +25,9 @@ export class Outages {
   }
 
   /** Returns the current outage of a resource or pool. */
-  of(name: string): Outage | undefined {
-    return this.total ?? current(this.#byName.get(name));
+  of(name: string, isCoveredByTotal = () => true): Outage | undefined {
+    const { total } = this;
+    return total && isCoveredByTotal() ? total : current(this.#byName.get(name));
   }
 
   record(name: string, error: Unavailable): Outage {

@@ -12,6 +12,7 @@
 
 import { encode, takeChunk } from "./batch.js";
 import { type Cluster, leaseSubject, RELEASE_BATCH } from "./cluster.js";
+import { DeferredCleanups } from "./deferred.js";
 import { hasBill, type Release } from "./release.js";
 import { Reports } from "./reports.js";
 import type { ResourceCache } from "./resource-cache.js";
@@ -54,6 +55,7 @@ interface Sender {
 export class Releases {
   readonly reports: Reports;
   readonly retries: Retries;
+  readonly deferred: DeferredCleanups;
   readonly #senders = new Map<string, Sender>();
   #pending = 0;
 
@@ -63,6 +65,7 @@ export class Releases {
   ) {
     this.reports = new Reports(cluster);
     this.retries = new Retries(cluster);
+    this.deferred = new DeferredCleanups(cluster);
   }
 
   /** Sends a release. If no node completes it soon, resolves and leaves it to the retries. */
@@ -89,13 +92,13 @@ export class Releases {
   }
 
   /** Sends a release that no caller waits for. Unless its batch simply succeeds, it is repeated alone. */
-  async sendInBackground(release: Release, validUntil: number): Promise<void> {
+  async sendInBackground(release: Release, validUntil: number, mayWait = release.view.fast): Promise<void> {
     const { view, body } = release;
     const { id, resource } = view;
     this.#pending++;
     try {
       // Observed limits would get stale in the queue.
-      const result = view.fast && !body.observed ? await this.#enqueue(view, { id, ...body }) : undefined;
+      const result = mayWait && !body.observed ? await this.#enqueue(view, { id, ...body }) : undefined;
       this.cluster.logWarnings(result);
       if (isObject(result) && result.status === 200) release.confirm(result);
       else await this.send(release, validUntil);

@@ -9,6 +9,7 @@ import * as https from "node:https";
 import { isIP } from "node:net";
 import { VERSION } from "./data.generated.js";
 import { watchLookup } from "./lookup.js";
+import type { Nodes } from "./nodes.js";
 import type { Settings } from "./settings.js";
 import { countdown, now, onAbort, type Signal } from "./time.js";
 import { IS_WORKERD } from "./workerd.js";
@@ -36,6 +37,8 @@ export interface Call {
   isUrgent?: boolean | undefined;
   /** True for a probe, during which the process may exit. */
   isProbe?: boolean;
+  /** True if the request fails unsent once it has waited a whole timeout for a socket to an overloaded node. */
+  failsFast?: boolean;
   /** Set if the request can be an item of a batch. */
   batch?:
     | {
@@ -135,14 +138,21 @@ export class Transport {
   /** The time that the last connection to each URL took to open, including DNS and TLS. */
   readonly connectMs = new Map<string, number>();
 
-  constructor(private readonly settings: Settings) {}
+  constructor(
+    private readonly settings: Settings,
+    private readonly nodes: Nodes,
+  ) {}
 
   /** Sends a request. Its timeout starts when it has a socket. Rejects only with the signal's reason. */
   async send(url: string, call: Call, timeoutMs: number, signal: Signal): Promise<Reply | NoReply> {
     const pool = this.#pool(url, call);
-    if (pool.free > 0) pool.free--;
+    const since = pool.free > 0 ? undefined : now();
+    if (since === undefined) pool.free--;
     else if (!(await pool.wait(timeoutMs, signal))) return ALL_BUSY;
     try {
+      // Otherwise the backlog of a surge would outlast it.
+      const isStale = since !== undefined && call.failsFast && now() - since > timeoutMs;
+      if (isStale && this.nodes.overload.applies(url)) return ALL_BUSY;
       return await this.#exchange(pool, call, timeoutMs, signal);
     } finally {
       pool.put();
@@ -165,6 +175,7 @@ export class Transport {
         resolve(result);
         if (!("failure" in result) || signal.aborted) return;
         request.destroy();
+        if (this.nodes.isSlow(pool.url)) return;
         // The node's other connections are probably dead too, and each would cost an attempt.
         for (const each of this.#pools.values()) if (each.url === pool.url) each.closeIdle();
       };
