@@ -287,7 +287,7 @@ test-availability: debug-build release-build ## Simulate SEEDS=100 lasting fault
 test-overload: debug-build ## Take slowed nodes above their capacity and back, with every client: SEEDS=40
 	sdk/python/install.sh
 	sdk/typescript/check.sh prepare
-	scripts/availability/overload/sweep.py --seed $(or $(SEED),10000) --seeds $(or $(SEEDS),40) --jobs $(or $(JOBS),4) --baseline "$$($(BASELINE))"
+	scripts/availability/overload/sweep.py --seed $(or $(SEED),10000) --seeds $(or $(SEEDS),40) $(if $(JOBS),--jobs $(JOBS)) --baseline "$$($(BASELINE))"
 
 aging: release-build ## Take a node through 900 simulated days, and check that nothing keeps growing
 	scripts/venv.sh

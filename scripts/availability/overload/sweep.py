@@ -13,6 +13,7 @@ Exits with 1 if any run violates a guarantee, or if over 5 % of the seeds miss a
 from __future__ import annotations
 
 import argparse
+import os
 import resource
 import shutil
 import sys
@@ -85,7 +86,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--baseline", type=Path, help=f"the binary of {RELEASED_COMMIT}, for `--version released`")
     parser.add_argument("--seed", type=int, nargs="+", default=[1], help="the first seed, or several seeds")
     parser.add_argument("--seeds", type=int, default=1, help="the number of seeds from each --seed")
-    parser.add_argument("--jobs", type=int, default=4, help="the most seeds at a time")
+    parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="the most seeds at a time")
     parser.add_argument("--keep", action="store_true", help="keep the logs and records of seeds that pass, too")
     parser.add_argument(
         "--recovery-only", action="store_true", help="for a busy machine: judge only recovery and the guarantees"
