@@ -21,9 +21,9 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
 
 import features
 import replay
+import saved_series
 import state
 import surface
-import time_series
 import traffic
 from launcher import LocalCluster, Node, run, serve
 from recorded import RELEASES
@@ -92,10 +92,10 @@ def record_traffic(binary: Path, data: Path) -> None:
 def record_history(binary: Path, data: Path) -> None:
     """Saves the time series that the release itself reads from the `history/` of a node that has just stopped."""
     stopped_at, ranges = int(time.time()) + 1, {}
-    for range_, complete_after_s in time_series.RANGES.items():
-        with time_series.serve_at(binary, data, stopped_at + complete_after_s) as node:
+    for range_, complete_after_s in saved_series.RANGES.items():
+        with saved_series.serve_at(binary, data, stopped_at + complete_after_s) as node:
             time.sleep(HISTORY_LOAD_S)
-            ranges[range_] = time_series.read(node, range_, stopped_at)
+            ranges[range_] = saved_series.read(node, range_, stopped_at)
     data.with_suffix(".history.json").write_text(json.dumps({"stopped_at": stopped_at, "ranges": ranges}))
 
 

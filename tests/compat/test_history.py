@@ -5,7 +5,7 @@ import sys
 import time
 
 import pytest
-import time_series
+import saved_series
 from launcher import BINARY, TIMEOUT_S
 from recorded import since
 
@@ -15,15 +15,15 @@ pytestmark = [
 ]
 
 
-@pytest.mark.parametrize("range_", time_series.RANGES)
+@pytest.mark.parametrize("range_", saved_series.RANGES)
 def test_every_recorded_bucket_is_read(release, range_):
     recorded = json.loads((release.directory / "traffic.history.json").read_text())
     stopped_at, expected = recorded["stopped_at"], recorded["ranges"][range_]
     assert sum(value for path, value in expected.items() if path.startswith("resources/traffic:slots/granted/")) > 0
 
-    with time_series.serve_at(BINARY, release.directory / "traffic", stopped_at + time_series.RANGES[range_]) as node:
+    with saved_series.serve_at(BINARY, release.directory / "traffic", stopped_at + saved_series.RANGES[range_]) as node:
         # The node loads the files in the background.
         deadline = time.monotonic() + TIMEOUT_S
-        while missing := expected.items() - time_series.read(node, range_, stopped_at).items():
+        while missing := expected.items() - saved_series.read(node, range_, stopped_at).items():
             assert time.monotonic() < deadline, sorted(missing)[:10]
             time.sleep(0.1)
