@@ -27,11 +27,11 @@ pub use server::run;
 /// Runs the command line.
 #[must_use]
 pub fn main() -> ExitCode {
-    match cli::run() {
-        Ok(exit) => exit.into(),
-        Err(failed) => {
-            eprintln!("ratequeue: {}", cli::output::printable_lines(&failed.text));
-            failed.exit.into()
-        }
-    }
+    let exit = cli::run().unwrap_or_else(|failed| {
+        let text = cli::output::printable_lines(&failed.text);
+        telemetry::stderr::print(&format!("ratequeue: {text}"));
+        failed.exit
+    });
+    telemetry::stderr::flush();
+    exit.into()
 }

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use crate::exit::{Exit, Failed};
+use crate::telemetry::stderr;
 
 /// File mode for secrets.
 pub const PRIVATE: u32 = 0o600;
@@ -42,7 +43,7 @@ fn write(text: &str) -> bool {
 pub fn check_write(result: io::Result<()>) -> bool {
     let Err(error) = result else { return true };
     if error.kind() != io::ErrorKind::BrokenPipe && !WRITE_FAILED.swap(true, Ordering::Relaxed) {
-        let _ = writeln!(io::stderr(), "ratequeue: cannot write to standard output: {error}");
+        stderr::print(&format!("ratequeue: cannot write to standard output: {error}"));
     }
     false
 }
@@ -60,7 +61,7 @@ pub fn warn(warning: &str) {
         seen.clear();
     }
     if seen.insert(warning.to_owned()) {
-        let _ = writeln!(io::stderr(), "ratequeue: warning: {}", printable(warning));
+        stderr::print(&format!("ratequeue: warning: {}", printable(warning)));
     }
 }
 

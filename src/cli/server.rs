@@ -31,6 +31,7 @@ use crate::server::run::{
 use crate::server::signals::ServerSignals;
 use crate::server::tls::{PeerTlsArgs, Security, TlsArgs};
 use crate::server::{logging, process};
+use crate::telemetry::stderr;
 
 /// Run a single node for development, without a cluster file
 #[derive(Debug, Args)]
@@ -368,7 +369,8 @@ async fn run(
     // A second signal skips the graceful shutdown, like a crash.
     tokio::spawn(async move {
         let signal = signals.next().await;
-        eprintln!("ratequeue: forced exit. Acknowledged writes will be recovered from the log");
+        stderr::print("ratequeue: forced exit. Acknowledged writes will be recovered from the log");
+        stderr::flush();
         std::process::exit(signal.code().into());
     });
     let stopped = node.stop(drain).await;

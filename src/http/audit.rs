@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use axum::http::HeaderMap;
 use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use ipnet::IpNet;
 use ratequeue_api::header as names;
@@ -11,6 +11,7 @@ use ratequeue_limiter::KeyId;
 use serde::Serialize;
 
 use crate::service::Service;
+use crate::telemetry::stderr;
 
 /// Characters of a path that are logged.
 const PATH_LEN_MAX: usize = 300;
@@ -75,19 +76,30 @@ impl AuditRecord {
         self.is_denied = false;
     }
 
-    pub fn finish(mut self, response: &Response, is_denied: bool) {
+    /// Logs the record. Unless the request was denied, waits a bounded time for it to be written.
+    pub async fn finish(mut self, response: Response, is_denied: bool) -> Response {
         let index = response.headers().get(names::LOG_INDEX);
         self.status = Some(response.status().as_u16());
         self.index = index.and_then(|index| index.to_str().ok()?.parse().ok());
         self.made = response.extensions().get().map(|Created(id)| id.clone());
         self.is_denied = is_denied;
+        drop(self);
+        // Some handlers check the scope themselves.
+        if !is_denied && response.status() != StatusCode::FORBIDDEN {
+            stderr::audit_written().await;
+        }
+        response
     }
 }
 
 impl Drop for AuditRecord {
     fn drop(&mut self) {
-        if !self.is_denied || self.service.may_log_denial() {
-            tracing::info!(target: "audit", "{}", serde_json::to_string(self).unwrap_or_default());
+        let json = || serde_json::to_string(self).unwrap_or_default();
+        if !self.is_denied {
+            tracing::info!(name: stderr::AUDIT_EVENT, target: "audit", "{}", json());
+        } else if self.service.may_log_denial() {
+            // An ordinary event, so that a client without a key cannot displace the other records.
+            tracing::info!(target: "audit", "{}", json());
         }
     }
 }

@@ -213,10 +213,10 @@ pub async fn guard(service: &Service, request: Request, next: Next) -> Response 
         Ok(_slot) => (next.run(Request::from_parts(parts, body)).await, false),
         Err(failure) => (failure.into_response(), true),
     };
-    if let Some(record) = record {
-        record.finish(&response, is_denied);
+    match record {
+        Some(record) => record.finish(response, is_denied).await,
+        None => response,
     }
-    response
 }
 
 /// Checks a request and stores its [`Caller`] in the extensions. The slot must be held until

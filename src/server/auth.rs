@@ -11,6 +11,7 @@ use ratequeue_link::ListenAddress;
 use super::run::Running;
 use crate::auth::secret;
 use crate::exit::{Exit, Failed};
+use crate::telemetry::stderr;
 
 /// Authentication flags.
 #[derive(Debug, Args)]
@@ -83,7 +84,9 @@ impl AuthArgs {
             tokio::spawn(async move {
                 match creating.await {
                     Ok(key) => print(&key),
-                    Err(error) => eprintln!("ratequeue: cannot create an API key: {error}"),
+                    Err(error) => {
+                        stderr::print(&format!("ratequeue: cannot create an API key: {error}"));
+                    }
                 }
             });
         }

@@ -6,6 +6,7 @@ mod configs;
 mod demo;
 mod floods;
 mod history;
+mod logging;
 mod monitoring;
 mod names;
 mod secrets;

@@ -158,6 +158,7 @@ async fn responses_without_usage_warn_once_and_a_background_one_bills_its_maximu
         response.text().await.unwrap();
     }
     // Each stream without usage is billed 35: 10 tokens of input and the 1 token of its text.
+    setup.proxy.assert_logged_once("include_usage").await;
     assert_eq!((spent(&setup).await, warnings()), (json!(400), [1, 0]));
 
     let body = r#"{"model": "m", "background": true, "max_output_tokens": 800}"#;
@@ -168,6 +169,7 @@ async fn responses_without_usage_warn_once_and_a_background_one_bills_its_maximu
     }
     // The background response is billed its 800 `max_output_tokens`, and the speech requests
     // nothing: 400 + 800 * 10.
+    setup.proxy.assert_logged_once("billed nothing").await;
     assert_eq!((spent(&setup).await, warnings()), (json!(8_400), [1, 1]));
 }
 

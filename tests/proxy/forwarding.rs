@@ -58,7 +58,7 @@ async fn reads_usage_from_a_compressed_response_or_keeps_the_estimate() {
         assert_eq!(response.text().await.unwrap(), "corrupt");
     }
     assert_eq!(setup.tokens_used().await, 3 * 15, "each request must be charged 15 tokens");
-    assert_eq!(setup.proxy.log().matches("has no usage").count(), 1);
+    setup.proxy.assert_logged_once("has no usage").await;
 }
 
 #[tokio::test]

@@ -74,7 +74,7 @@ async fn the_allow_fallback_forwards_requests_while_the_node_is_down() {
     setup.node.kill().await;
     let _both_despite_one_slot = (setup.stream("").await, setup.stream("").await);
     setup.proxy.wait_for_metric("forwarded_total{lease=\"degraded\"} 2").await;
-    assert_eq!(setup.proxy.log().matches("using the fallback").count(), 1);
+    setup.proxy.assert_logged_once("using the fallback").await;
 }
 
 #[tokio::test]
@@ -87,7 +87,7 @@ async fn the_fallback_applies_to_all_resources_while_no_node_responds() {
     let _other = send(setup.proxy.chat().body(r#"{"model": "other", "max_tokens": 500}"#));
     setup.upstream.next().await;
     assert!(began.elapsed() < Duration::from_secs(1));
-    assert_eq!(setup.proxy.log().matches("using the fallback").count(), 1);
+    setup.proxy.assert_logged_once("using the fallback").await;
 }
 
 #[tokio::test]

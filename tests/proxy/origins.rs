@@ -51,5 +51,5 @@ async fn cross_origin_requests_are_forwarded_by_default_with_one_warning() {
     for (name, value) in CROSS_ORIGIN_HEADERS {
         assert_forwarded(&setup, setup.proxy.chat().header(name, value)).await;
     }
-    assert_eq!(setup.proxy.log().matches("--allowed-origin").count(), 1);
+    setup.proxy.assert_logged_once("--allowed-origin").await;
 }

@@ -62,6 +62,13 @@ impl ProxyProcess {
         fs::read_to_string(self.dir.path().join("log")).unwrap()
     }
 
+    /// Waits for a text in the log, which another thread writes, and asserts that it occurs once.
+    pub async fn assert_logged_once(&self, text: &str) {
+        let log =
+            eventually(text, async || Some(self.log()).filter(|log| log.contains(text))).await;
+        assert_eq!(log.matches(text).count(), 1, "{log}");
+    }
+
     pub fn get(&self, path: &str) -> RequestBuilder {
         self.http.get(format!("{}{path}", self.url))
     }

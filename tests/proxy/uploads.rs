@@ -33,7 +33,7 @@ async fn an_upload_is_streamed_and_takes_a_lease_if_it_has_a_resource() {
         setup.wait_for_stat("/held", 0).await;
     }
     // Only the upload without a model causes a warning.
-    assert_eq!(setup.proxy.log().matches("not limited").count(), 1);
+    setup.proxy.assert_logged_once("not limited").await;
 }
 
 #[tokio::test]
