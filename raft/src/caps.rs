@@ -145,8 +145,11 @@ pub const CHECKPOINT_ATTEMPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long a graceful shutdown waits for entries in flight.
 pub const SHUTDOWN_DRAIN: Duration = Duration::from_secs(2);
 
-/// Timeout of a leadership transfer, beyond its round trips and syncs.
+/// Timeout of a leadership transfer's catch-up, and of its election, beyond round trips and syncs.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The other voters do not campaign for at least this long while a transfer's target does.
+pub const TRANSFER_DELAY_MIN: Duration = Duration::from_secs(1);
 
 /// Members of a group. Keeps the membership within one log entry and the link's connection limit.
 pub const MEMBERS_MAX: usize = 64;

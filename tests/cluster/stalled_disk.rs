@@ -179,6 +179,41 @@ async fn slow_disks_can_elect_a_leader() {
 }
 
 #[tokio::test]
+async fn a_transfer_to_a_slow_disk_takes_one_term() {
+    let _machine = MachineLock::shared();
+    let (cluster, disks) = cluster_with_disks().await;
+    let load = futures::future::join_all([1, 2, 3, 1, 2, 3].map(async |id| {
+        loop {
+            cluster.at(id).acquire("r", json!({})).await;
+            sleep_until(Instant::now() + Duration::from_millis(20)).await;
+        }
+    }));
+    let term = async || {
+        let groups = cluster.groups_of(REGION).await;
+        groups.values().filter_map(|group| group["term"].as_u64()).max().unwrap()
+    };
+    let transfers = async {
+        // The first leader has a fast disk, so it would win an ordinary election.
+        disks[1..].iter().for_each(|disk| drop(disk.file("slow", "200")));
+        let mut terms = Vec::new();
+        for to in [2, 3, 1] {
+            wait_for_grant(cluster.at(to)).await;
+            let (before, to) = (term().await, to.to_string());
+            assert_success(&cluster.cli(&["transfer-leader", "--to", &to]).await);
+            terms.push(term().await - before);
+            disks[0].file("slow", "200");
+        }
+        terms
+    };
+    let terms = tokio::select! {
+        terms = transfers => terms,
+        _ = load => unreachable!(),
+    };
+    // A busy machine can cause an election at any time.
+    assert!(terms.iter().filter(|terms| **terms > 1).count() <= 1, "{terms:?}");
+}
+
+#[tokio::test]
 async fn a_leader_with_a_hung_disk_steps_aside_and_recovers_with_its_disk() {
     let _machine = MachineLock::shared();
     let (cluster, disks) = cluster_with_disks().await;

@@ -7,10 +7,11 @@
 //! - for [`SYNCS`] times the duration of a sync after this node has saved a vote;
 //! - for a further backoff, which doubles with each term in which nothing was committed. It covers
 //!   the slow disks and links of other nodes;
-//! - for the same number of syncs after the leader fell silent, so that a faster node wins.
+//! - for the same number of syncs after the leader fell silent, so that a faster node wins;
+//! - during a leadership transfer, so that its target wins even if it is the slower node.
 //!
-//! With fast disks, none of these delays a first campaign. They never affect a vote, a lease or a
-//! leadership transfer, and to Raft they look like lost messages.
+//! With fast disks, only the last of these delays a first campaign. They never affect a vote, a lease
+//! or the campaign of a transfer's target, and to Raft they look like lost messages.
 
 use std::time::Duration;
 
@@ -32,6 +33,8 @@ pub(crate) struct Campaigns {
     timing: Timing,
     /// `None` if an entry was committed after the last vote.
     election: Mutex<Option<Election>>,
+    /// The end of the time that the target of a transfer has for its election.
+    transfer_until: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -44,7 +47,7 @@ struct Election {
 
 impl Campaigns {
     pub fn new(group: String, timing: Timing) -> Self {
-        Self { group, timing, election: Mutex::default() }
+        Self { group, timing, election: Mutex::default(), transfer_until: Mutex::default() }
     }
 
     /// Records that a vote has just become durable, which took `took`.
@@ -67,9 +70,18 @@ impl Campaigns {
         }
     }
 
+    /// Records the start of a transfer to a node whose syncs take `target_sync`, as far as is known.
+    pub fn record_transfer(&self, target_sync: Duration, now: Instant) {
+        let hold = (target_sync * SYNCS).clamp(caps::TRANSFER_DELAY_MIN, caps::CAMPAIGN_DELAY_MAX);
+        *self.transfer_until.lock() = Some(now + hold);
+    }
+
     /// Records a commit, which shows that the last election has succeeded.
     pub fn record_commit(&self) {
-        *self.election.lock() = None;
+        // Without a vote, the commit belongs to the term before the transfer.
+        if self.election.lock().take().is_some() {
+            *self.transfer_until.lock() = None;
+        }
     }
 
     /// Returns true if this node may campaign, given the time since it last heard a leader and the
@@ -77,6 +89,7 @@ impl Campaigns {
     pub fn is_due(&self, silence: Duration, sync: Duration, now: Instant) -> bool {
         silence >= self.timing.election_min + (sync * SYNCS).min(caps::CAMPAIGN_DELAY_MAX)
             && self.election.lock().is_none_or(|election| election.hold_until <= now)
+            && self.transfer_until.lock().is_none_or(|until| until <= now)
     }
 }
 
@@ -105,6 +118,21 @@ mod tests {
         let (campaigns, now) = (campaigns(), Instant::now());
         assert!(!campaigns.is_due(ms(600), ms(200), now));
         assert!(campaigns.is_due(ms(1_000), ms(200), now));
+    }
+
+    #[test]
+    fn a_transfer_delays_campaigns_until_its_target_commits_or_its_time_ends() {
+        let (campaigns, now) = (campaigns(), Instant::now());
+        let is_due = |after| campaigns.is_due(Duration::MAX, Duration::ZERO, now + ms(after));
+        for (target_sync_ms, hold_ms) in [(0, 1_000), (500, 2_000), (9_000, 5_000)] {
+            campaigns.record_transfer(ms(target_sync_ms), now);
+            campaigns.record_commit();
+            assert!(!is_due(hold_ms - 1) && is_due(hold_ms), "{target_sync_ms}");
+        }
+        campaigns.record_vote(2, ms(1), now);
+        assert!(!is_due(500));
+        campaigns.record_commit();
+        assert!(is_due(0));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Handles consensus requests from other nodes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -8,6 +9,7 @@ use futures::stream::BoxStream;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 
 use crate::checkpoint::slots::Slots;
+use crate::consensus::campaign::Campaigns;
 use crate::consensus::error::SnapshotError;
 use crate::consensus::fetch;
 use crate::consensus::snapshot::{self, SnapshotData};
@@ -23,6 +25,7 @@ pub(crate) async fn one(
     raft: &Raft,
     replica: &Arc<Replica>,
     slots: &Arc<Slots>,
+    campaigns: &Campaigns,
     frame: Bytes,
 ) -> Bytes {
     let answered = match Request::decode(frame) {
@@ -39,6 +42,7 @@ pub(crate) async fn one(
             raft.append_entries(request).await.map(Response::Append).map_err(text)
         }
         Ok(Request::TransferLeader(request)) => {
+            campaigns.record_transfer(Duration::ZERO, tokio::time::Instant::now());
             raft.handle_transfer_leader(request).await.map(Response::of_transfer).map_err(text)
         }
         Err(error) => Err(text(error)),

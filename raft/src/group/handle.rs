@@ -274,8 +274,8 @@ impl Group {
 
     /// Handles a frame that another member sent with [`Transport::call`].
     pub async fn receive(&self, frame: Bytes) -> Bytes {
-        let Inner { raft, replica, slots, .. } = &*self.inner;
-        receive::one(raft, replica, slots, frame).await
+        let Inner { raft, replica, slots, campaigns, .. } = &*self.inner;
+        receive::one(raft, replica, slots, campaigns, frame).await
     }
 
     /// Handles the frames that another member sends with [`Transport::stream`]. They must arrive in

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use ratequeue_storage::LogStore;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::checkpoint::slots::Slots;
 use crate::checkpoint::thread::Checkpointer;
+use crate::consensus::campaign::Campaigns;
 use crate::consensus::state_machine::Raft;
 use crate::group::options::LevelCeiling;
 use crate::health::Health;
@@ -27,6 +28,9 @@ pub(crate) struct Inner {
     pub space: Arc<Space>,
     pub queue: mpsc::Sender<Submitted>,
     pub gather: Arc<Gather>,
+    /// One permit for each entry that the proposer may have in flight.
+    pub in_flight: Arc<Semaphore>,
+    pub campaigns: Arc<Campaigns>,
     pub health: watch::Sender<Health>,
     pub stop: watch::Sender<bool>,
     /// Set when the proposer has exited.

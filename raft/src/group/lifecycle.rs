@@ -88,6 +88,7 @@ impl Inner {
             timeout: self.timing.election_max * 2 + caps::SUBMIT_GRACE,
             lease: self.timing.election_max,
             entries_in_flight: self.timing.entries_in_flight(),
+            in_flight: Arc::clone(&self.in_flight),
         };
 
         let own = TaskSubmitter { queue: self.queue.downgrade() };

@@ -1,4 +1,4 @@
-//! Membership changes and leadership transfers. They run on the leader, one at a time.
+//! Membership changes. They run on the leader, one at a time.
 //!
 //! A node joins as a learner and becomes a voter only after it has caught up, so a majority always
 //! has the log. A change of several voters uses joint consensus (Raft dissertation, section 4.3).
@@ -237,69 +237,6 @@ impl Group {
                 Ok(_) => return Ok(()),
             }
         }
-    }
-
-    /// Transfers leadership to `to`, or to the most up-to-date reachable voter, and returns the new
-    /// leader. Leader only. A transfer to the leader itself has no effect.
-    ///
-    /// # Errors
-    /// [`ChangeError::Refused`] without an eligible voter, [`ChangeError::NotTaken`] on timeout.
-    pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, ChangeError> {
-        let status = self.status();
-        if !self.is_leader() {
-            return Err(ChangeError::Submit(SubmitError::NotLeader { leader: status.leader }));
-        }
-
-        // openraft would stop leading, and wait for another voter to win an election.
-        if to == Some(self.node()) {
-            return Ok(self.node());
-        }
-
-        if let Some(to) = to
-            && !status.voters.contains_key(&to)
-        {
-            return Err(ChangeError::Refused(format!(
-                "node {to} does not vote in group {}",
-                self.name()
-            )));
-        }
-
-        let answering = self.responded_within(self.timing().election_max);
-        if let Some(to) = to
-            && !answering.contains(&to)
-        {
-            return Err(ChangeError::Refused(format!(
-                "node {to} is unreachable, or its disk hangs"
-            )));
-        }
-
-        let others = status
-            .voters
-            .keys()
-            .copied()
-            .filter(|node| *node != self.node() && answering.contains(node));
-
-        let most_of_the_log =
-            |node: &NodeId| status.progress.get(node).map(|progress| progress.matched);
-        let Some(to) = to.or_else(|| others.max_by_key(most_of_the_log)) else {
-            return Err(ChangeError::Refused("no other voter is reachable".to_owned()));
-        };
-
-        let stopped = |_| ChangeError::Submit(SubmitError::ShuttingDown);
-        self.raft().trigger().transfer_leader(to).await.map_err(stopped)?;
-        // The target catches up, hears of the transfer, collects the votes, and announces itself.
-        let syncs = (self.fsyncs().expected() * 6).min(caps::CAMPAIGN_DELAY_MAX);
-        self.led_by(to, caps::TRANSFER_TIMEOUT + self.timing().round_trip * 3 + syncs).await
-    }
-
-    async fn led_by(&self, node: NodeId, within: Duration) -> Result<NodeId, ChangeError> {
-        let deadline = tokio::time::sleep_until((Instant::now() + within).into());
-        let mut roles = self.roles();
-        let led = tokio::select! {
-            led = roles.wait_for(|role| role.leader == Some(node)) => led.is_ok(),
-            () = deadline => false,
-        };
-        led.then_some(node).ok_or(ChangeError::NotTaken { to: node, within })
     }
 
     /// Returns the members that have responded to this leader within `limit`.

@@ -16,6 +16,7 @@ mod periods;
 mod raise;
 pub(crate) mod status;
 mod tick;
+mod transfer;
 
 pub use attachment::{Attachment, Woken};
 pub use copy::BackupError;

@@ -9,7 +9,7 @@ use openraft::metrics::RaftMetrics;
 use parking_lot::Mutex;
 use ratequeue_limiter::LogTime;
 use ratequeue_storage::{GroupName, LogOptions, LogStore};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::caps;
@@ -95,12 +95,13 @@ async fn consensus(
     replica: &Arc<Replica>,
     slots: &Arc<Slots>,
     log: &LogStore,
+    campaigns: &Arc<Campaigns>,
     health: &watch::Sender<Health>,
 ) -> Result<Raft, OpenError> {
     let group = options.name.clone();
     let applier = Applier::new(Arc::clone(replica), Arc::clone(slots), log.clone(), health.clone());
     let own = OwnEntries::new(replica.group.clone(), replica.node);
-    let campaigns = Arc::new(Campaigns::new(group.clone(), options.timing));
+    let campaigns = Arc::clone(campaigns);
     let (clock, measures) = (Arc::clone(&replica.clock), Arc::clone(&replica.measures));
     let log_adapter = Log::new(log.clone(), clock, measures, own, Arc::clone(&campaigns));
     let (contact, fsyncs) = (Arc::clone(&replica.leader_contact), log.watch_fsyncs());
@@ -180,7 +181,8 @@ impl Group {
         )
         .map_err(|error| io(error.to_string()))?;
 
-        let raft = consensus(&options, config, &replica, &slots, &log, &health).await?;
+        let campaigns = Arc::new(Campaigns::new(options.name.clone(), options.timing));
+        let raft = consensus(&options, config, &replica, &slots, &log, &campaigns, &health).await?;
 
         let (queue, commands) = mpsc::channel(caps::COMMANDS_WAITING_MAX);
         let space = Arc::new(Space::new(options.log_dir, Arc::clone(&replica), Arc::clone(&slots)));
@@ -192,6 +194,8 @@ impl Group {
             slots,
             queue,
             gather: Arc::default(),
+            in_flight: Arc::new(Semaphore::new(options.timing.entries_in_flight())),
+            campaigns,
             health,
             stop: watch::Sender::new(false),
             drained: watch::Sender::new(false),

@@ -45,11 +45,12 @@ pub(crate) struct Proposer {
     pub lease: Duration,
     /// The maximum number of entries proposed but not yet applied.
     pub entries_in_flight: usize,
+    /// One permit for each of those entries. A leadership transfer takes them all.
+    pub in_flight: Arc<Semaphore>,
 }
 
 struct Running {
     proposer: Proposer,
-    in_flight: Arc<Semaphore>,
     /// Taken from the queue, not yet proposed.
     waiting: VecDeque<Submitted>,
     /// Proposed, oldest first.
@@ -62,7 +63,6 @@ impl Proposer {
     /// Runs until `stop` becomes true or all handles are dropped.
     pub async fn run(self) {
         let mut running = Running {
-            in_flight: Arc::new(Semaphore::new(self.entries_in_flight)),
             proposer: self,
             waiting: VecDeque::new(),
             proposed: VecDeque::new(),
@@ -80,7 +80,8 @@ impl Running {
 
         loop {
             let room = caps::ENTRY_COMMANDS_MAX.saturating_sub(self.waiting.len());
-            let permits = Arc::clone(&self.in_flight).acquire_many_owned(self.permits_needed());
+            let permits =
+                Arc::clone(&self.proposer.in_flight).acquire_many_owned(self.permits_needed());
             tokio::select! {
                 biased;
                 _ = self.proposer.stop.changed() => return,
@@ -328,7 +329,9 @@ impl Running {
         self.reject_waiting(SubmitError::ShuttingDown);
         let all = u32::try_from(self.proposer.entries_in_flight).unwrap_or(u32::MAX);
         // Entries that are still in flight get an unknown outcome when the core drops them.
-        let _ = tokio::time::timeout(caps::SHUTDOWN_DRAIN, self.in_flight.acquire_many(all)).await;
+        let _ =
+            tokio::time::timeout(caps::SHUTDOWN_DRAIN, self.proposer.in_flight.acquire_many(all))
+                .await;
     }
 }
 

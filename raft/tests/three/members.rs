@@ -74,6 +74,22 @@ async fn a_leadership_transfer_loses_no_request() {
 }
 
 #[tokio::test]
+async fn a_leader_keeps_its_term_if_the_target_does_not_catch_up() {
+    let cluster = start_three_nodes().await;
+    cluster.wait_for_convergence().await;
+    let leader = cluster.leader().await;
+    let (group, target) = (cluster.group(leader), cluster.followers(leader)[0]);
+    cluster.network.block_entries(target);
+    cluster.submit(put("api", 1)).await.outcome.unwrap();
+
+    let term = group.status().term;
+    let result = group.transfer_leadership(Some(target)).await;
+    assert!(matches!(result, Err(ChangeError::NotTaken { .. })), "{result:?}");
+    assert_eq!((group.is_leader(), group.status().term), (true, term));
+    acquired(group, acquire("api", "after")).await;
+}
+
+#[tokio::test]
 async fn a_transfer_without_a_target_picks_a_reachable_voter() {
     let mut cluster = start_three_nodes().await;
     let leader = cluster.leader().await;

@@ -175,6 +175,10 @@ async fn step_down(node: &Node, member: &Member, group: &Group) -> Result<NodeId
         match group.transfer_leadership(Some(to)).await {
             // The voter has just become unreachable, and nothing was started.
             Err(ChangeError::Refused(_)) => {}
+            // The voter has not caught up, but another one may have.
+            Err(error @ ChangeError::NotTaken { .. }) if group.is_leader() => {
+                return group.transfer_leadership(None).await.or(Err(error));
+            }
             result => return result,
         }
     }
