@@ -7,7 +7,7 @@ use ratequeue_api::cluster::{HealthProblem, Notice};
 use ratequeue_raft::{Group, NodeId};
 use ratequeue_storage::Fsyncs;
 
-use super::health::{Cause, Diagnosis, SLOW, Trend, Vitals};
+use super::health::{Cause, Diagnosis, SLOW, Syncs, Trend, Vitals};
 use super::{Member, Node};
 use crate::auth::keyring::unix_ms;
 use crate::telemetry::notices;
@@ -30,6 +30,7 @@ pub async fn run(node: &Node) {
     loop {
         let mut vitals = checkup.measure(member, Instant::now());
         vitals.was_slow = node.candidacy.was_slow();
+        vitals.is_stopping = node.is_leaving();
         vitals.notices = own_notices(node, &member.region);
         let unserved = checkup.diagnose(member, &mut vitals, Instant::now());
         publish(member, vitals, unserved);
@@ -39,16 +40,28 @@ pub async fn run(node: &Node) {
             tokio::time::sleep_until(due.into()).await;
             due.elapsed()
         });
-        let Ok(lateness) = timer.await else { return };
-        checkup.stalls.record(lateness, Instant::now());
+        tokio::select! {
+            biased;
+            lateness = timer => {
+                let Ok(lateness) = lateness else { return };
+                checkup.stalls.record(lateness, Instant::now());
+            }
+            () = member.regions.health.recheck.notified() => {}
+        }
+    }
+}
+
+/// Publishes new vitals without waiting for the next checkup.
+pub fn hurry(node: &Node) {
+    if let Some(member) = node.member() {
+        member.regions.health.recheck.notify_one();
     }
 }
 
 #[derive(Debug, Default)]
 struct Checkup {
     process: u64,
-    syncs: Trend,
-    latest_sync: Duration,
+    syncs: Syncs,
     stalls: Trend,
     /// In the order of [`Member::groups`].
     groups: [GroupHistory; 2],
@@ -94,8 +107,7 @@ impl Checkup {
         let syncs = [region.syncs(&member.region), global.syncs(&member.global)];
         if let Some((mean, latest)) = syncs.into_iter().flatten().max_by_key(|(_, latest)| *latest)
         {
-            self.syncs.record(mean, now);
-            self.latest_sync = latest;
+            self.syncs.record(mean, latest, now);
         }
         // A node that restarts during a partition knows only the global commits on its own disk.
         if matches!(syncs, [_, None]) && member.regions.peers().is_some() {
@@ -108,7 +120,7 @@ impl Checkup {
         Vitals {
             process: self.process,
             sync: self.syncs.delay(now),
-            latest_sync: self.latest_sync,
+            latest_sync: self.syncs.latest(),
             stall: self.stalls.delay(now),
             region_leader: region.leader(&member.region, now).filter(responds),
             global_leader: global.leader(&member.global, now).filter(responds),
@@ -135,18 +147,27 @@ impl Checkup {
         *member.regions.health.substitute.write() = diagnosis.substitute(&problems);
         let lacks =
             [diagnosis.lacks(|it| it.region_leader), diagnosis.lacks(|it| it.global_leader)];
-        for ((group, history), lacks) in member.groups().iter().zip(&mut self.groups).zip(lacks) {
-            let (name, since) = (group.name(), &mut history.lacks_leader_since);
+        for (history, lacks) in self.groups.iter_mut().zip(lacks) {
+            let since = &mut history.lacks_leader_since;
             *since = (lacks && !own.has_hung_disk()).then(|| since.unwrap_or(now));
-            if since.is_some_and(|since| now - since >= PARTITIONED_AFTER) {
-                let detail =
-                    format!("it cannot reach the leader of group {name}, but its region can");
+        }
+        let is_partitioned = self.groups.each_ref().map(|history| {
+            history.lacks_leader_since.is_some_and(|since| now - since >= PARTITIONED_AFTER)
+        });
+        let voters = member.region.status().voters.into_keys().collect();
+        let causes = diagnosis.unserved(is_partitioned, &voters);
+        for ((group, is_partitioned), cause) in
+            member.groups().iter().zip(is_partitioned).zip(causes)
+        {
+            let name = group.name();
+            let detail = format!("it cannot reach the leader of group {name}, but its region can");
+            if is_partitioned {
                 problems.push(Cause::Partitioned.problem(detail.clone()));
-                unserved.insert(name.to_owned(), detail);
-            } else if own.has_hung_disk()
-                && diagnosis.is_dispensable(&member.region.status().voters.into_keys().collect())
-            {
-                unserved.insert(name.to_owned(), "its disk hangs".to_owned());
+            }
+            if let Some(cause) = cause {
+                let why =
+                    if cause == Cause::DiskHung { "its disk hangs".to_owned() } else { detail };
+                unserved.insert(name.to_owned(), why);
             }
         }
         (own.bad_links, own.problems) = (diagnosis.bad_links().len(), problems);

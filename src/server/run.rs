@@ -196,6 +196,7 @@ impl Running {
     /// If the state could not be saved. The next start recovers it from the log.
     pub async fn stop(self, drain: Duration) -> Result<(), ShutdownError> {
         self.node.leave();
+        checkup::hurry(&self.node);
         tokio::join!(cluster::leader::leave(&self.node), tokio::time::sleep(drain));
         self.node.stop();
         self.server.close();

@@ -141,10 +141,43 @@ impl Diagnosis<'_> {
         self.own.region_leader.filter(|leader| is_needed && is_healthy(leader))
     }
 
-    /// Returns true if other nodes with working disks are a majority of these voters.
+    /// Returns true if other nodes with working disks are a majority of these voters, and one can
+    /// serve this node's clients.
     pub fn is_dispensable(&self, voters: &BTreeSet<NodeId>) -> bool {
         let others = voters.iter().filter_map(|voter| self.others.get(voter));
         others.filter(|vitals| vitals.has_working_disk()).count() * 2 > voters.len()
+            && self.stand_ins().next().is_some()
+    }
+
+    /// Returns why the region does better without this node for its own and for the global group, if
+    /// it does. `is_partitioned` is true for each group whose leader the node lastingly lacks.
+    ///
+    /// A region that can commit keeps a ready node, unless all that could serve are stopping: a
+    /// stand-in becomes unready only for one that has both leaders, and that one stays ready.
+    pub fn unserved(
+        &self,
+        is_partitioned: [bool; 2],
+        voters: &BTreeSet<NodeId>,
+    ) -> [Option<Cause>; 2] {
+        if self.own.has_hung_disk() {
+            return [self.is_dispensable(voters).then_some(Cause::DiskHung); 2];
+        }
+        // A node without its region's leader is unready in any case.
+        let [region, global] = is_partitioned;
+        let global = global && self.stand_ins().any(|it| it.global_leader.is_some());
+        [region, global].map(|is_unserved| is_unserved.then_some(Cause::Partitioned))
+    }
+
+    /// Returns the other nodes of the region that can serve its resources.
+    fn stand_ins(&self) -> impl Iterator<Item = &Vitals> {
+        let can_serve = |(node, vitals): &(&NodeId, &Vitals)| {
+            self.share_region(self.node, **node)
+                && !self.own.link(**node).is_down
+                && !vitals.is_stopping
+                && vitals.has_working_disk()
+                && vitals.region_leader.is_some()
+        };
+        self.others.iter().filter(can_serve).map(|(_, vitals)| vitals)
     }
 
     fn neighbors(&self) -> impl Iterator<Item = &Vitals> {

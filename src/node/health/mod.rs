@@ -6,6 +6,7 @@
 
 mod diagnosis;
 mod link;
+mod syncs;
 #[cfg(test)]
 mod tests;
 mod trend;
@@ -17,11 +18,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use ratequeue_raft::NodeId;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 pub use diagnosis::{Cause, Diagnosis, SLOW};
 use link::Pings;
 pub use link::{Link, PING_LIMIT, STEADY_AFTER};
+pub use syncs::Syncs;
 pub use trend::{Delay, Trend};
 pub use vitals::Vitals;
 
@@ -36,6 +38,8 @@ pub struct Health {
     pub unserved: watch::Sender<BTreeMap<String, String>>,
     /// The node that clients should use while this one is unhealthy.
     pub substitute: RwLock<Option<NodeId>>,
+    /// Starts the next checkup early, because this node or another has begun to stop.
+    pub recheck: Notify,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
 }
 
@@ -81,6 +85,11 @@ impl Health {
             peer.pings.record_response(*round_trip, now);
         } else {
             peer.pings = Pings::default();
+        }
+        let stops =
+            |report: &Option<(Vitals, _)>| matches!(report, Some((it, _)) if it.is_stopping);
+        if stops(&report) && !stops(&peer.report) {
+            self.recheck.notify_one();
         }
         peer.report = report;
     }

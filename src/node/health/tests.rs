@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use ratequeue_raft::NodeId;
 
-use super::{Delay, Diagnosis, Health, Link, Trend, Vitals};
+use super::{Delay, Diagnosis, Health, Link, Syncs, Trend, Vitals};
 
 fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
@@ -44,6 +45,36 @@ fn a_short_stall_is_never_lasting_and_a_long_delay_is_within_sixteen_seconds() {
         assert!((20..60).all(|second| lasting_at(4, second) == ms(1)));
         assert_eq!(lasting_at(30, from + 16), ms(900));
         assert_eq!(lasting_at(30, from + 30 + 16), ms(1));
+    }
+}
+
+#[test]
+fn a_disk_is_slow_after_repeated_hangs_but_not_after_one() {
+    let (mut syncs, mut now) = (Syncs::default(), Instant::now());
+    let mut hang_and_recover = || {
+        let hang = (1..=12).map(|second| (second * 1_000, second * 1_000));
+        // The first mean after a hang includes the sync that hung.
+        for (mean_ms, latest_ms) in hang.chain([(6_000, 1)]).chain([(1, 1); 5]) {
+            now += ms(1_000);
+            syncs.record(ms(mean_ms), ms(latest_ms), now);
+        }
+        syncs.delay(now)
+    };
+    assert!(hang_and_recover().worst <= ms(1));
+    assert!(hang_and_recover().lasting >= ms(1_000));
+}
+
+#[test]
+fn vitals_of_any_release_are_read_and_a_stopping_node_starts_one_checkup() {
+    let (health, now) = (Health::default(), Instant::now());
+    for (pong, is_stopping, rechecks) in [
+        (r#"{"process":7}"#, false, false),
+        (r#"{"process":7,"is_stopping":true}"#, true, true),
+        (r#"{"process":7,"is_stopping":true,"future_field":1}"#, true, false),
+    ] {
+        health.record_ping(2, Some(&(ms(1), pong.into())), now);
+        assert_eq!(health.others(now)[&2].is_stopping, is_stopping, "{pong}");
+        assert_eq!(health.recheck.notified().now_or_never().is_some(), rechecks, "{pong}");
     }
 }
 
@@ -162,6 +193,7 @@ fn only_the_sick_node_is_named() {
 #[test]
 fn a_node_is_left_out_only_if_its_region_does_better_without_it() {
     let mut nodes = Nodes::new(|_, _| 0);
+    (1..=3).for_each(|node| nodes.of(node).region_leader = Some(2));
     let is_dispensable = |nodes: &Nodes| nodes.at(1, |it| it.is_dispensable(&[1, 2, 3].into()));
     assert!(is_dispensable(&nodes));
     nodes.of(2).latest_sync = ms(3_000);
@@ -172,6 +204,91 @@ fn a_node_is_left_out_only_if_its_region_does_better_without_it() {
     assert!(is_partitioned(&nodes));
     nodes.of(3).global_leader = None;
     assert!(!is_partitioned(&nodes), "the whole region is isolated");
+}
+
+/// The health of one node of a region.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Condition {
+    sync_ms: u64,
+    has_region_leader: bool,
+    has_global_leader: bool,
+    is_stopping: bool,
+    /// The process has ended, but its last vitals are still fresh.
+    is_dead: bool,
+}
+
+impl Condition {
+    fn all() -> Vec<Self> {
+        let with_disk = |sync_ms| {
+            (0..16).map(move |bits| Self {
+                sync_ms,
+                has_region_leader: bits & 1 != 0,
+                has_global_leader: bits & 2 != 0,
+                is_stopping: bits & 4 != 0,
+                is_dead: bits & 8 != 0,
+            })
+        };
+        [1, 3_000, 9_000].into_iter().flat_map(with_disk).collect()
+    }
+
+    fn can_commit(self) -> bool {
+        !self.is_dead && self.has_region_leader && self.sync_ms < 9_000
+    }
+
+    /// Returns true if the node passes the checks of readiness that involve no other node.
+    fn can_serve(self) -> bool {
+        !self.is_dead && self.has_region_leader && !self.is_stopping
+    }
+
+    fn is_healthy(self) -> bool {
+        self.can_serve() && self.has_global_leader && self.sync_ms == 1
+    }
+}
+
+/// Returns the readiness of each node once its condition has lasted.
+fn readiness(region: [Condition; 3]) -> [bool; 3] {
+    let nodes = || (1..).zip(region);
+    let links = nodes().map(|(id, it)| (id, Link { is_down: it.is_dead, ..Link::default() }));
+    let vitals = |it: Condition| Vitals {
+        latest_sync: ms(it.sync_ms),
+        region_leader: nodes()
+            .find(|(_, of)| it.has_region_leader && of.has_region_leader)
+            .map(|(id, _)| id),
+        global_leader: it.has_global_leader.then_some(4),
+        is_stopping: it.is_stopping,
+        links: links.clone().collect(),
+        ..Vitals::default()
+    };
+    let regions = nodes().map(|(id, _)| (id, String::new())).collect();
+    let mut others: BTreeMap<_, _> = nodes().map(|(id, it)| (id, vitals(it))).collect();
+    [1, 2, 3].map(|node| {
+        let own = others.remove(&node).unwrap();
+        let it = Diagnosis { node, own: &own, others: &others, regions: &regions };
+        let lacks = [it.lacks(|of| of.region_leader), it.lacks(|of| of.global_leader)];
+        let is_needed = it.unserved(lacks, &[1, 2, 3].into()) == [None; 2];
+        others.insert(node, own);
+        is_needed && nodes().any(|(id, it)| id == node && it.can_serve())
+    })
+}
+
+#[test]
+fn a_region_that_can_commit_has_a_ready_node() {
+    let all = &Condition::all();
+    let pairs = all.iter().flat_map(|one| all.iter().map(move |two| (*one, *two)));
+    for region in pairs.flat_map(|(one, two)| all.iter().map(move |three| [one, two, *three])) {
+        let ready = readiness(region);
+        let count =
+            |is_such: fn(Condition) -> bool| region.iter().filter(|it| is_such(**it)).count();
+        if count(Condition::can_commit) >= 2 && count(Condition::can_serve) >= 1 {
+            assert!(ready.contains(&true), "{region:?}");
+        }
+        // Beside two healthy nodes, a third is ready only if it can serve both groups.
+        if count(Condition::is_healthy) >= 2 {
+            let expected =
+                region.map(|it| it.can_serve() && it.can_commit() && it.has_global_leader);
+            assert_eq!(ready, expected, "{region:?}");
+        }
+    }
 }
 
 #[test]

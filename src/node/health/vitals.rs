@@ -11,7 +11,7 @@ use super::link::Link;
 use super::trend::Delay;
 
 /// A disk hangs when a sync takes this long.
-const HUNG_AFTER: Duration = Duration::from_secs(5);
+pub const HUNG_AFTER: Duration = Duration::from_secs(5);
 /// A slower disk cannot stand in for one that hangs. The gap to [`HUNG_AFTER`] is longer than a
 /// report is under way, so that no disk seems to work when all stall together.
 const WORKING_SYNC_MAX: Duration = Duration::from_millis(1_500);
@@ -40,6 +40,8 @@ pub struct Vitals {
     pub without_majority: BTreeMap<String, u64>,
     /// It has lately given up a leadership because it was slow.
     pub was_slow: bool,
+    /// It is shutting down, and is not ready. Release 0.6.0 neither sends nor reads this.
+    pub is_stopping: bool,
     pub problems: Vec<HealthProblem>,
     /// The notices about its certificates and, if it leads its region, about that group's bounds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
