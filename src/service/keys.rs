@@ -321,6 +321,11 @@ impl Service {
         let command = Command::ChangeKey(ChangeKey { request, change });
         let (reply, index) = decided(global.submit(command).await?)?;
         let Reply::Key(key) = reply else { return Err(ServiceError::unexpected_reply()) };
+        if let Some(index) = index {
+            // The client's next request to this node should see the change. A node that lags for
+            // longer still reports it, because it has taken effect.
+            let _ = global.wait_applied(index).await;
+        }
         Ok(Decided::new(key, global, index))
     }
 }

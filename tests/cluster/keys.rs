@@ -71,6 +71,20 @@ async fn timed_a_revoked_key_stays_valid_only_on_a_partitioned_node() {
     .await;
 }
 
+#[tokio::test]
+async fn the_follower_that_revokes_a_key_rejects_it_in_the_next_request() {
+    let _machine = MachineLock::shared();
+    let mut cluster = Cluster::configured(3);
+    let key = cluster.start_with_keys().await;
+    // At least two of the nodes are followers.
+    for node in (1..=3).cycle().take(60).map(|id| cluster.at(id)) {
+        let admin = node.with_key(&key);
+        let created = create_reader_key(&admin).await;
+        admin.delete(&format!("/v1/keys/{}", created.str("id"))).await.is(204);
+        node.with_key(created.str("key")).get("/v1/keys/self").await.is(401);
+    }
+}
+
 /// Clients may be configured to proceed without a lease on 503, so a revoked or rotated key must
 /// get 401 even when the node has no quorum.
 #[tokio::test]
