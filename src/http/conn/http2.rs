@@ -100,6 +100,9 @@ where
 
     let mut builder = Builder::new(TokioExecutor::new());
     builder.timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);
+    // A client may cancel all of its requests while this node stalls. By default, h2 would close the
+    // connection after 20, and end its waiting requests.
+    builder.max_pending_accept_reset_streams(usize::try_from(STREAMS_MAX).ok());
     builder.max_send_buf_size(CHUNK_BYTES);
     builder.max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX));
     builder.keep_alive_interval(HEAD_TIMEOUT).keep_alive_timeout(PING_TIMEOUT);
@@ -359,6 +362,26 @@ mod tests {
         assert_eq!(ask(true, 50_000, std::future::pending()).await, LENGTH);
         assert_eq!(ask(false, 50_000, sleep(DRAIN_INTERVAL)).await, LENGTH);
         assert!(began.elapsed() < CHUNK_TIMEOUT, "nobody had to be given up");
+    }
+
+    #[tokio::test]
+    async fn a_connection_survives_requests_that_are_cancelled_before_they_are_read() {
+        let (client, server) = tokio::io::duplex(1024 * 1024);
+        let (mut sending, connection) = h2::client::handshake(client).await.unwrap();
+        tokio::spawn(connection);
+        let request = || Request::get("http://a/healthz").body(()).unwrap();
+        for _ in 0..100 {
+            sending = sending.ready().await.unwrap();
+            let (_response, mut stream) = sending.send_request(request(), true).unwrap();
+            // Lets the connection send the request.
+            tokio::task::yield_now().await;
+            stream.send_reset(h2::Reason::CANCEL);
+        }
+        let (response, _) = sending.send_request(request(), true).unwrap();
+        tokio::task::yield_now().await;
+
+        tokio::spawn(serve(server, session(&Arc::default(), false), std::future::pending()));
+        assert_eq!(response.await.unwrap().status(), 200);
     }
 
     #[tokio::test]
