@@ -71,6 +71,14 @@ impl NodeProbe {
         self.health.as_ref().is_some_and(|health| cause.is_among(&health.problems))
     }
 
+    /// Returns true if this node has failed to reach another one over the peer link. A node whose
+    /// release has no reports fails that request even over a working link.
+    fn misses(&self, other: &Self) -> bool {
+        let mut standings = self.seen.iter().flat_map(|seen| &seen.items);
+        other.seen != Err(NoReport::Unsupported)
+            && standings.any(|standing| standing.node == other.node.id && !standing.reachable)
+    }
+
     /// Returns the node's own report.
     fn report(&self) -> Option<&NodeReport> {
         let items = &self.seen.as_ref().ok()?.items;
@@ -234,11 +242,18 @@ fn group_states<'a>(views: &[&'a ClusterView]) -> BTreeMap<&'a str, GroupState<'
 fn groups(states: &BTreeMap<&str, GroupState<'_>>, probes: &[NodeProbe]) -> Vec<Finding> {
     let mut found = Vec::new();
     for (name, state) in states {
-        let (about, group, reachable) = ("groups", state.view, state.reachable);
+        let (about, group) = ("groups", state.view);
         let (voters, majority) = (group.voters.len(), state.majority());
-        let is_hung =
-            |it: &&NodeProbe| it.has(Cause::DiskHung) && group.voters.contains(&it.node.id);
-        let hung = probes.iter().filter(is_hung).count();
+        // A voter that responds to this command, but not to the leader, cannot help to commit.
+        let leader = probes.iter().find(|it| group.leader == Some(it.node.id));
+        let is_voter = |it: &&NodeProbe| {
+            group.voters.contains(&it.node.id)
+                && it.view.as_ref().is_ok_and(|view| view.groups.contains_key(*name))
+        };
+        let (cut_off, linked): (Vec<_>, Vec<_>) =
+            probes.iter().filter(is_voter).partition(|it| leader.is_some_and(|of| of.misses(it)));
+        let reachable = state.reachable.saturating_sub(cut_off.len());
+        let hung = linked.iter().filter(|it| it.has(Cause::DiskHung)).count();
         let spare = reachable.saturating_sub(majority + hung);
         found.push(match group.leader {
             None => Finding::bad(
@@ -263,7 +278,7 @@ fn groups(states: &BTreeMap<&str, GroupState<'_>>, probes: &[NodeProbe]) -> Vec<
             Some(leader) if reachable < voters => Finding::warning(
                 about,
                 format!("{name}: leader {leader}, {reachable} of {voters} voters reachable, tolerates {spare} more down"),
-                "restart or replace the missing nodes",
+                if cut_off.is_empty() { "restart or replace the missing nodes" } else { "restore the leader's links to the other voters" },
             ),
             Some(leader) if voters == 1 => {
                 Finding::ok(about, format!("{name}: leader {leader}, the only voter"))

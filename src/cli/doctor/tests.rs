@@ -163,6 +163,16 @@ fn reports_a_leaderless_group_and_an_unformed_cluster() {
 }
 
 #[test]
+fn a_voter_counts_only_if_the_leader_reaches_it() {
+    let after_cut = |from: usize| {
+        problems_after(|nodes| nodes[from].seen.as_mut().unwrap().items[2].reachable = false)
+    };
+    let expected = "2 of 3 voters reachable, tolerates 0 more down";
+    assert!(after_cut(0).contains(expected), "{}", after_cut(0));
+    assert!(!after_cut(1).contains("tolerates"), "{}", after_cut(1));
+}
+
+#[test]
 fn a_lost_region_is_removed_rather_than_replaced() {
     let lost = problems_after(|nodes| {
         // Node 3 is the only node of its region, and is down.
