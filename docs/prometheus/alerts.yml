@@ -36,6 +36,14 @@ groups:
           summary: "{{ $labels.instance }} is unhealthy: {{ $labels.cause }}"
           description: "Leadership moves to a healthier node, if there is one. Run ratequeue doctor for the details."
 
+      - alert: RateQueueOverloaded
+        expr: avg_over_time(ratequeue_overloaded[2m]) >= 0.25
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is overloaded"
+          description: "New acquires wait for their turn, and some may time out. The node's log names the heaviest caller."
+
       - alert: RateQueueNoLeader
         expr: max by (job, group) (ratequeue_leader) == 0
         for: 30s

@@ -349,3 +349,19 @@ tests:
             exp_annotations:
               summary: "b is unhealthy: link_slow"
               description: "Leadership moves to a healthier node, if there is one. Run ratequeue doctor for the details."
+
+  - name: a lasting overload, beside one short surge
+    interval: 15s
+    input_series:
+      - series: 'ratequeue_overloaded{job="ratequeue", instance="a"}'
+        values: "0x7 1x12"
+      - series: 'ratequeue_overloaded{job="ratequeue", instance="b"}'
+        values: "0x7 1 0x11"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: RateQueueOverloaded
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ratequeue, instance: a }
+            exp_annotations:
+              summary: "a is overloaded"
+              description: "New acquires wait for their turn, and some may time out. The node's log names the heaviest caller."

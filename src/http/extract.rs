@@ -20,6 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::body;
+use super::conn::turn::HasWaited;
 use super::problem::Failure;
 use super::relayed::{self, Relayed};
 use super::validate::READ_ONLY;
@@ -228,6 +229,7 @@ impl BufferedRequest {
         RequestContext {
             can_retry: self.parts.headers.contains_key(IDEMPOTENCY_KEY),
             is_relayed: self.parts.extensions.get::<Relayed>().is_some(),
+            has_waited: self.parts.extensions.get::<HasWaited>().is_some(),
             caller: self.caller(),
             to_bytes: Arc::new(move || self.to_call()),
         }
@@ -248,6 +250,7 @@ impl BufferedRequest {
         RequestContext {
             can_retry: is_own || self.parts.headers.contains_key(IDEMPOTENCY_KEY),
             is_relayed: self.parts.extensions.get::<Relayed>().is_some(),
+            has_waited: self.parts.extensions.get::<HasWaited>().is_some(),
             caller: self.caller(),
             to_bytes: Arc::new(to_call),
         }

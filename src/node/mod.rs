@@ -13,6 +13,7 @@ pub mod holders;
 mod levels;
 pub mod member;
 mod options;
+pub mod overload;
 pub mod peer_calls;
 pub mod regions;
 pub mod restored;
@@ -54,6 +55,7 @@ use crate::telemetry::stats::{HistorySaver, Stats};
 use candidacy::Candidacy;
 use changes::Changes;
 use holders::Holders;
+use overload::Turns;
 use regions::{Regions, address};
 use slow_reads::SlowReadQueue;
 
@@ -93,6 +95,7 @@ pub struct Node {
     pub metrics: Metrics,
     pub fast: FastCounters,
     pub relayed: RelayedGrants,
+    pub turns: Arc<Turns>,
     /// Permits for event streams.
     pub event_streams: Arc<Semaphore>,
     pub changes: Changes,
@@ -148,6 +151,7 @@ impl Node {
             metrics: Metrics::default(),
             fast: FastCounters::default(),
             relayed: RelayedGrants::default(),
+            turns: Arc::default(),
             event_streams: Arc::new(Semaphore::new(EVENT_STREAMS_MAX as usize)),
             changes: Changes::default(),
             candidacy: Candidacy::default(),

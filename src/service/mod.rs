@@ -56,6 +56,7 @@ pub use templates::template_view;
 pub use usage::UsageReport;
 
 use crate::node::Node;
+use crate::node::overload::Turns;
 use crate::node::peer_calls::ApiCall;
 use relay::RelayReply;
 
@@ -104,6 +105,8 @@ pub struct RequestContext {
     pub can_retry: bool,
     /// Another node relayed the request here.
     pub is_relayed: bool,
+    /// The request's connection has waited for a turn, which counts as the request's.
+    pub has_waited: bool,
     pub caller: Caller,
     /// Serializes the request for relaying.
     pub to_bytes: Arc<dyn Fn() -> ApiCall + Send + Sync>,
@@ -111,10 +114,11 @@ pub struct RequestContext {
 
 impl fmt::Debug for RequestContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { can_retry, is_relayed, caller, to_bytes: _ } = self;
+        let Self { can_retry, is_relayed, has_waited, caller, to_bytes: _ } = self;
         f.debug_struct("RequestContext")
             .field("can_retry", can_retry)
             .field("is_relayed", is_relayed)
+            .field("has_waited", has_waited)
             .field("caller", caller)
             .finish()
     }
@@ -127,6 +131,10 @@ impl Service {
 
     pub fn node_id(&self) -> NodeId {
         self.node.options.id
+    }
+
+    pub fn turns(&self) -> &Arc<Turns> {
+        &self.node.turns
     }
 
     /// Returns the URL of a group's leader, if known. The default group is that of this node's

@@ -144,6 +144,7 @@ impl Service {
                 stats: &node.stats,
                 fast: &node.fast,
                 relayed: &node.relayed,
+                overload: &node.turns.report,
                 certificates: node.options.certificate_expiries(),
                 cluster,
             })

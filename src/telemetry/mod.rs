@@ -3,6 +3,7 @@
 pub mod fast;
 pub mod metrics;
 pub mod notices;
+pub mod overload;
 pub mod relayed;
 pub mod stats;
 pub mod stderr;

@@ -9,6 +9,7 @@ mod history;
 mod logging;
 mod monitoring;
 mod names;
+mod overload;
 mod secrets;
 mod start_and_stop;
 mod tls;

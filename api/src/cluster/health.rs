@@ -15,12 +15,12 @@ pub struct HealthView {
     pub notices: Vec<Notice>,
 }
 
-/// A warning that something is about to fill or expire.
+/// A warning that something is about to fill or expire, or that a node is overloaded.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct Notice {
-    /// `bound`, `usage` for the bound of a usage table, `api_key` or `certificate`. Later versions may
-    /// add kinds.
+    /// `bound`, `usage` for the bound of a usage table, `api_key`, `certificate` or `overload`. Later
+    /// versions may add kinds.
     pub kind: String,
     /// The observation, such as `a certificate of node 2 expires in 12 days`.
     pub detail: String,

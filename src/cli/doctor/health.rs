@@ -7,7 +7,7 @@ use ratequeue_api::cluster::{ClusterView, NodeHealth, Notice};
 
 use super::finding::Finding;
 use crate::node::health::Cause;
-use crate::telemetry::notices;
+use crate::telemetry::{notices, overload};
 
 /// A round trip may exceed `round_trip_ms` by a quarter and this much, which the timeouts allow for.
 const ROUND_TRIP_MARGIN_MS: u64 = 20;
@@ -29,6 +29,7 @@ pub fn notice(notice: &Notice) -> Option<Finding> {
     let about = match notice.kind.as_str() {
         notices::BOUND => "bounds",
         notices::API_KEY => "API keys",
+        overload::NOTICE => "nodes",
         _ => return None,
     };
     Some(Finding::warning(about, notice.detail.clone(), &notice.advice))

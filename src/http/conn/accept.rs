@@ -19,9 +19,9 @@ use super::idle::Connection;
 use super::limits::ConnectionPermit;
 use super::server::{Server, Session};
 use super::tls::Accepted;
-use super::{HEAD_TIMEOUT, http1, http2};
+use super::{HEAD_TIMEOUT, http1, http2, turn};
 
-/// The time allowed for a TLS handshake, counted from the accept.
+/// The time allowed for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time allowed for requests to finish during shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -139,6 +139,16 @@ impl Server {
         let connection = Connection::new(&self.limiter.idle);
         let _never_idle = is_surplus.then(|| connection.begin_request());
         let from = stream.peer_addr().ok();
+        let mut has_waited = false;
+        if let Some(turns) = self.throttled_turns().filter(|_| !is_surplus) {
+            let waited = tokio::select! {
+                waited = Box::pin(tokio::time::timeout(HEAD_TIMEOUT, turn::wait(&stream, turns))) => waited,
+                () = connection.evicted() => return,
+                _ = closing.wait_for(|closing| *closing) => return,
+            };
+            let Ok(Ok(waited)) = waited else { return };
+            has_waited = waited.is_some();
+        }
         let secured = tokio::select! {
             biased;
             // Boxed, so that the handshake state does not take memory for the life of the
@@ -164,6 +174,7 @@ impl Server {
             client,
             needs_tls,
             is_surplus,
+            has_waited: has_waited.into(),
         };
         let shutdown = async {
             tokio::select! {

@@ -322,6 +322,7 @@ mod tests {
             from: None,
             client: None,
             needs_tls: false,
+            has_waited: false.into(),
             is_surplus,
         }
     }

@@ -9,6 +9,7 @@ mod idle;
 mod limits;
 pub mod server;
 pub mod tls;
+pub mod turn;
 mod write_timeout;
 
 use std::time::Duration;

@@ -4,6 +4,7 @@
 //! directory, it serves health checks and rejects everything else.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
@@ -23,9 +24,11 @@ use super::base_path::BasePath;
 use super::idle::Connection;
 use super::limits::ConnectionLimiter;
 use super::tls::{PresentedCertificate, tls_required};
+use super::turn::HasWaited;
 use crate::http::direct::Direct;
 use crate::http::problem::Failure;
 use crate::node::descriptors::Descriptors;
+use crate::node::overload::Turns;
 use crate::service::Service;
 
 /// The routes that are served during start-up and beyond the connection limit.
@@ -63,6 +66,11 @@ impl Server {
     /// Starts serving all routes. With a service, acquires and releases skip the router.
     pub fn open(&self, router: Router, service: Option<Service>) {
         let _ = self.routes.set((TowerToHyperService::new(router), service));
+    }
+
+    /// Returns the node's turns while it gives out only a limited number.
+    pub(super) fn throttled_turns(&self) -> Option<&Arc<Turns>> {
+        Some(self.routes.get()?.1.as_ref()?.turns()).filter(|turns| turns.is_throttled())
     }
 
     /// Routes a request, or rejects it if the node is starting or the connection is surplus.
@@ -120,6 +128,8 @@ pub struct Session {
     pub client: Option<PresentedCertificate>,
     pub needs_tls: bool,
     pub is_surplus: bool,
+    /// The connection has had a turn, which its first request takes.
+    pub has_waited: AtomicBool,
 }
 
 impl Session {
@@ -128,6 +138,9 @@ impl Session {
         name_host(&mut request);
         if let Some(from) = self.from {
             request.extensions_mut().insert(from);
+        }
+        if self.has_waited.swap(false, Ordering::Relaxed) {
+            request.extensions_mut().insert(HasWaited);
         }
         let shown = self.client.as_ref().and_then(|client| client.at(SystemTime::now()));
         if let Some(client) = shown {

@@ -141,7 +141,8 @@ impl Holders {
             .then(|| Arc::clone(slots.entry(resource.clone()).or_insert_with(new)))
     }
 
-    fn is_unsettled(&self, acquire: &Acquire) -> bool {
+    /// Returns true if a permit with the acquire's idempotency key may not be a lease yet.
+    pub fn is_unsettled(&self, acquire: &Acquire) -> bool {
         let slots = self.slots.read();
         let slot = slots.get(&acquire.resource);
         slot.is_some_and(|slot| slot.holder.lock().is_unsettled(&acquire.request))

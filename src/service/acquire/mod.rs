@@ -1,5 +1,6 @@
-//! Acquires leases. A single request and each item of a batch take the same four steps.
+//! Acquires leases. A single request and each item of a batch take the same steps.
 //!
+//! 0. **Wait for a turn**, which takes time only on an overloaded node ([`turn`]).
 //! 1. **Try a fast grant** from a block of this node ([`start`]).
 //! 2. **Submit** the command, if a group of this node has the resource. The commands of a batch
 //!    travel in one frame per group.
@@ -23,11 +24,13 @@ mod grant;
 mod pending;
 mod quotas;
 mod start;
+mod turn;
 
 use std::slice;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use ratequeue_limiter::{Acquire, LeaseView, Quotas};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -40,6 +43,7 @@ pub(super) use deliver::REFRESHES_MAX;
 use pending::{PendingItem, catch_up};
 use quotas::QuotaReader;
 use start::{InFlight, Start, Submitted};
+use turn::Admission;
 
 /// One acquire of a request.
 #[derive(Debug)]
@@ -67,14 +71,22 @@ impl Service {
     /// # Errors
     /// The acquire was rejected, or its group is unavailable.
     pub async fn acquire(&self, item: &AcquireItem) -> Attempt<Acquired> {
-        // Step 3 is boxed to keep the future of an immediate grant small.
-        let mut pending = match self.try_fast(item) {
-            Start::Fast(pending) => pending,
-            Start::Local(member, group) => match item.submit(member, group).await {
-                Submitted::Granted(pending) => pending,
-                Submitted::Unfinished(guard) => Box::pin(self.await_grant(item, guard)).await,
-            },
-            Start::Unrouted => Box::pin(self.await_grant(item, None)).await,
+        let mut admission = self.take_turn(slice::from_ref(item)).await;
+        let submitted = match self.start(item, &admission) {
+            Start::Done(pending) => Submitted::Granted(pending),
+            Start::Local(member, group) => {
+                let submitted = item.submit(member, group).await;
+                admission.count(&submitted);
+                submitted
+            }
+            Start::Unrouted => Submitted::Unfinished(None),
+        };
+        self.end_turn(admission);
+        let mut pending = match submitted {
+            Submitted::Granted(pending) => pending,
+            // Step 3 is boxed to keep the future of an immediate grant small.
+            Submitted::Unfinished(guard) => Box::pin(self.await_grant(item, guard)).await,
+            Submitted::Rejected(guard) => Box::pin(self.await_grant(item, Some(guard))).await,
         };
         catch_up(slice::from_ref(&pending)).await;
         self.refresh_stale(slice::from_ref(item), slice::from_mut(&mut pending)).await;
@@ -83,11 +95,12 @@ impl Service {
 
     /// As [`Service::acquire`] for each item. Returns the results in the same order.
     pub async fn acquire_all(&self, items: Arc<[AcquireItem]>) -> Vec<Attempt<Acquired>> {
+        let admission = self.take_turn(&items).await;
         let mut results = Vec::with_capacity(items.len());
         let (mut batcher, mut unrouted) = (Batcher::new(), Vec::new());
         for (at, item) in items.iter().enumerate() {
-            results.push(match self.try_fast(item) {
-                Start::Fast(pending) => Some(pending),
+            results.push(match self.start(item, &admission) {
+                Start::Done(pending) => Some(pending),
                 Start::Local(member, group) => {
                     item.add_to(&mut batcher, member, group, at);
                     None
@@ -100,8 +113,11 @@ impl Service {
         }
 
         let frames = batcher.submit(InFlight::on_decision);
-        let local = join_all(frames.into_iter().map(|frame| self.await_frame(&items, frame))).await;
-        let routed = join_all(unrouted).await.into_iter().filter_map(|task| task.ok().flatten());
+        let admission = Mutex::new(admission);
+        let frames = frames.into_iter().map(|frame| self.await_frame(&items, frame, &admission));
+        let local = join_all(frames).await;
+        self.end_turn(admission.into_inner());
+        let routed = join_all(unrouted).await.into_iter().flatten();
         for (at, pending) in local.into_iter().flatten().chain(routed) {
             if let Some(result) = results.get_mut(at) {
                 *result = Some(pending);
@@ -127,16 +143,22 @@ impl Service {
         &self,
         items: &[AcquireItem],
         frame: JoinHandle<Vec<(usize, Submitted)>>,
+        admission: &Mutex<Admission<'_>>,
     ) -> Vec<(usize, PendingItem)> {
         let decided = frame.await.unwrap_or_default();
         let (mut done, mut unfinished) = (Vec::with_capacity(decided.len()), Vec::new());
         for (at, submitted) in decided {
-            match submitted {
-                Submitted::Granted(pending) => done.push((at, pending)),
-                Submitted::Unfinished(guard) => unfinished.extend(items.get(at).map(|item| {
-                    Box::pin(async move { (at, self.await_grant(item, guard).await) })
-                })),
-            }
+            admission.lock().count(&submitted);
+            let guard = match submitted {
+                Submitted::Granted(pending) => {
+                    done.push((at, pending));
+                    continue;
+                }
+                Submitted::Unfinished(guard) => guard,
+                Submitted::Rejected(guard) => Some(guard),
+            };
+            let finish = |item| Box::pin(async move { (at, self.await_grant(item, guard).await) });
+            unfinished.extend(items.get(at).map(finish));
         }
         done.extend(join_all(unfinished).await);
         done

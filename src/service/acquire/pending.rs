@@ -70,7 +70,11 @@ impl PendingItem {
 
     /// The result of an item whose outcome is unknown.
     pub fn unknown() -> Self {
-        Self::new(Err(SubmitError::UnknownOutcome.into()))
+        Self::failed(SubmitError::UnknownOutcome)
+    }
+
+    pub fn failed(error: SubmitError) -> Self {
+        Self::new(Err(error.into()))
     }
 
     /// The group and the log index of a decision whose response reads the replica.

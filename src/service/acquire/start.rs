@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::AcquireItem;
 use super::pending::{PendingItem, age};
+use super::turn::Admission;
 use crate::node::Member;
 use crate::node::holders::Holders;
 use crate::service::Service;
@@ -16,11 +17,11 @@ use crate::service::disconnect::{DisconnectGuard, new_call};
 use crate::service::fast::Permit;
 use crate::service::router::placement_of;
 
-/// The result of [`Service::try_fast`].
+/// The result of [`Service::start`].
 #[allow(clippy::large_enum_variant, reason = "a box would allocate for every fast grant")]
 pub enum Start<'a> {
-    /// The item was granted from a block.
-    Fast(PendingItem),
+    /// The item was granted from a block, or shed.
+    Done(PendingItem),
     /// A local group has its resource.
     Local(&'a Member, &'a Group),
     /// The item needs the router.
@@ -32,6 +33,8 @@ pub enum Start<'a> {
 pub enum Submitted {
     /// A new grant that can be sent as it is.
     Granted(PendingItem),
+    /// The guard holds a rejection.
+    Rejected(DisconnectGuard),
     /// The guard holds any other decision. Without a guard, the item must be submitted again.
     Unfinished(Option<DisconnectGuard>),
 }
@@ -45,7 +48,10 @@ pub struct InFlight {
 
 impl Service {
     /// Grants an item from a block, or finds the local group of its resource.
-    pub(super) fn try_fast(&self, item: &AcquireItem) -> Start<'_> {
+    pub(super) fn start(&self, item: &AcquireItem, admission: &Admission<'_>) -> Start<'_> {
+        if self.sheds(admission, item) {
+            return Start::Done(PendingItem::failed(SubmitError::Overloaded));
+        }
         let AcquireItem { acquire, context, .. } = item;
         let member = self.node.joined_member().ok().filter(|_| !self.node.is_stopping());
         let Some(member) = member else { return Start::Unrouted };
@@ -62,7 +68,7 @@ impl Service {
             Some((group, Ok(view))) => {
                 let permit = Permit { lease: view.id, owner };
                 let guard = DisconnectGuard::of_permit(group, permit, call, context.can_retry);
-                Start::Fast(PendingItem::granted(guard, view, as_of))
+                Start::Done(PendingItem::granted(guard, view, as_of))
             }
             Some((_, Err(Miss::Unsettled))) => Start::Unrouted,
             Some((group, Err(_))) if acquire.alternatives.is_empty() => Start::Local(member, group),
@@ -128,6 +134,7 @@ impl Submitted {
             Ok(Applied { index, outcome: Ok(Reply::Acquired(view)) }) if is_ready(&view, index) => {
                 Self::Granted(PendingItem::granted(guard, view, as_of))
             }
+            Ok(Applied { outcome: Err(_), .. }) => Self::Rejected(guard.with_decision(decision)),
             _ => {
                 if let Ok(Applied { outcome: Ok(Reply::Acquired(view)), .. }) = &mut decision {
                     age(view, as_of);

@@ -1,0 +1,221 @@
+//! The requests that wait for a turn. This type is given its clock, and never blocks.
+//!
+//! A request costs one or more tokens. The flows receive tokens in rotation, one at a time, and a
+//! request starts when its flow has collected enough. A flow is skipped while it *repeats*: most of
+//! its acquires are being rejected, and enough of them are still undecided.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot;
+
+use super::flow::Flow;
+use super::rotation::Rotation;
+use super::throttle::Throttle;
+
+/// A flow repeats once it has this many more rejections than grants. It counts up to twice as many.
+const REJECTIONS_MIN: u32 = 32;
+/// The time for which a flow's rejections are retained, and for which a client that gave up counts.
+const MEMORY: Duration = Duration::from_secs(1);
+/// No further flow is checked for repeats while this many are known.
+const FLOWS_MAX: usize = 4_096;
+
+/// The requests of one flow.
+#[derive(Debug, Default)]
+struct Line {
+    /// By order of arrival.
+    waiters: BTreeMap<u64, Waiter>,
+    /// The tokens collected for the next request.
+    tokens: u32,
+    /// The cost of the requests that have started, and are not decided yet.
+    undecided: u32,
+    /// The flow is in the rotation.
+    is_listed: bool,
+    /// A client has given up since the line was last empty. The oldest requests are then about to be
+    /// given up too, and starting them would waste their turns.
+    is_newest_first: bool,
+    repeats: Option<Repeats>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    cost: u32,
+    start: oneshot::Sender<()>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Repeats {
+    /// Rejections less grants.
+    surplus: u32,
+    /// The most undecided cost.
+    window: u32,
+    until: Instant,
+}
+
+/// The decisions on the acquires of one request.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Decisions {
+    pub accepted: u32,
+    pub rejected: u32,
+    /// The undecided cost to which the flow is held if it repeats.
+    pub window: u32,
+}
+
+impl Line {
+    fn next(&self) -> Option<(u64, u32)> {
+        let mut waiters = self.waiters.iter();
+        let next = if self.is_newest_first { waiters.next_back() } else { waiters.next() };
+        next.map(|(number, waiter)| (*number, waiter.cost))
+    }
+
+    fn has_room(&self, cost: u32) -> bool {
+        let repeats = self.repeats.filter(|repeats| repeats.surplus >= REJECTIONS_MIN);
+        self.undecided == 0 || repeats.is_none_or(|it| self.undecided + cost <= it.window)
+    }
+
+    fn ready(&self) -> Option<(u64, u32)> {
+        self.next().filter(|(_, cost)| self.has_room(*cost))
+    }
+
+    fn is_unused(&self) -> bool {
+        self.waiters.is_empty() && self.undecided == 0 && self.repeats.is_none()
+    }
+}
+
+/// The result of [`Queue::enter`].
+#[derive(Debug)]
+pub struct Entry {
+    /// Identifies the request in [`Queue::leave`].
+    pub number: u64,
+    /// Signals the start of a request that has to wait.
+    pub start: Option<oneshot::Receiver<()>>,
+}
+
+#[derive(Debug, Default)]
+pub struct Queue {
+    /// Without it, tokens are unlimited.
+    pub throttle: Option<Throttle>,
+    lines: HashMap<Flow, Line>,
+    rotation: Rotation<Flow>,
+    arrivals: u64,
+    waiting: usize,
+    given_up: Option<Instant>,
+}
+
+impl Queue {
+    /// Returns false while no request would have to wait.
+    pub fn is_engaged(&self) -> bool {
+        self.throttle.is_some() || !self.lines.is_empty()
+    }
+
+    /// Returns true if the requests of this flow must enter the queue.
+    pub fn applies_to(&self, flow: &Flow) -> bool {
+        self.throttle.is_some() || self.lines.contains_key(flow)
+    }
+
+    pub fn has_waiters(&self) -> bool {
+        self.waiting > 0
+    }
+
+    /// Returns true if a request waits only for the throttle.
+    pub fn lacks_tokens(&self) -> bool {
+        !self.rotation.is_empty()
+    }
+
+    /// Adds a request, which must [leave](Self::leave) again. With `has_token`, it has already waited
+    /// for one token as a new connection.
+    pub fn enter(&mut self, flow: &Flow, cost: u32, has_token: bool, now: Instant) -> Entry {
+        self.arrivals += 1;
+        let (number, line) = (self.arrivals, self.lines.entry(flow.clone()).or_default());
+        if has_token && cost == 1 && line.has_room(cost) {
+            line.undecided += cost;
+            return Entry { number, start: None };
+        }
+        let (sender, mut start) = oneshot::channel();
+        line.waiters.insert(number, Waiter { cost, start: sender });
+        self.waiting += 1;
+        // The same reason as for `is_newest_first`, when each flow has only a request or two.
+        self.list(flow, self.given_up.is_some_and(|at| now < at + MEMORY));
+        self.deal(now);
+        Entry { number, start: start.try_recv().is_err().then_some(start) }
+    }
+
+    /// Removes a request that has been decided, or that no longer waits.
+    pub fn leave(&mut self, flow: &Flow, number: u64, cost: u32, now: Instant) {
+        let Some(line) = self.lines.get_mut(flow) else { return };
+        if line.waiters.remove(&number).is_some() {
+            self.waiting -= 1;
+            (line.is_newest_first, self.given_up) = (!line.waiters.is_empty(), Some(now));
+        } else {
+            line.undecided = line.undecided.saturating_sub(cost);
+        }
+        self.list(flow, false);
+        self.deal(now);
+    }
+
+    /// Counts a request's decisions. Only rejections under a backlog begin a flow's count.
+    pub fn count(&mut self, flow: &Flow, decisions: Decisions, has_backlog: bool, now: Instant) {
+        let Decisions { accepted, rejected, window } = decisions;
+        if has_backlog && rejected > accepted && self.lines.len() < FLOWS_MAX {
+            let repeats = &mut self.lines.entry(flow.clone()).or_default().repeats;
+            let surplus = repeats.map_or(0, |repeats| repeats.surplus);
+            *repeats = Some(Repeats { surplus, window, until: now + MEMORY });
+        }
+        if let Some(repeats) = self.lines.get_mut(flow).and_then(|line| line.repeats.as_mut()) {
+            let surplus = (repeats.surplus + rejected).saturating_sub(accepted);
+            repeats.surplus = surplus.min(2 * REJECTIONS_MIN);
+        }
+    }
+
+    /// Starts the requests for which there are tokens.
+    pub fn deal(&mut self, now: Instant) {
+        while self.throttle.as_mut().is_none_or(|throttle| throttle.has_token(now))
+            && let Some(flow) = self.rotation.pop()
+        {
+            let Some(line) = self.lines.get_mut(&flow) else { continue };
+            line.is_listed = false;
+            if let Some((number, cost)) = line.ready() {
+                self.throttle.iter_mut().for_each(Throttle::take_token);
+                line.tokens += 1;
+                if line.tokens >= cost
+                    && let Some(waiter) = line.waiters.remove(&number)
+                {
+                    line.tokens -= cost;
+                    line.undecided += cost;
+                    line.is_newest_first &= !line.waiters.is_empty();
+                    self.waiting -= 1;
+                    // A request that was dropped meanwhile is about to leave.
+                    let _ = waiter.start.send(());
+                }
+            }
+            self.list(&flow, false);
+        }
+    }
+
+    /// Adds a flow to the rotation if it can use a token, or evicts it if it is unused.
+    fn list(&mut self, flow: &Flow, is_first: bool) {
+        let Some(line) = self.lines.get_mut(flow).filter(|line| !line.is_listed) else { return };
+        if line.ready().is_some() {
+            line.is_listed = true;
+            self.rotation.push(&flow.path(self.lines.hasher()), flow.clone(), is_first);
+        } else if line.is_unused() {
+            self.lines.remove(flow);
+        }
+    }
+
+    /// Evicts old rejections, and the flows whose clients have all given up.
+    pub fn sweep(&mut self, now: Instant) {
+        self.lines.retain(|_, line| {
+            line.repeats.take_if(|repeats| now >= repeats.until && line.waiters.is_empty());
+            !line.is_unused()
+        });
+        self.rotation.retain(&|flow| self.lines.contains_key(flow));
+    }
+
+    /// Returns the flow with the most waiting work, and the number of its requests.
+    pub fn heaviest(&self) -> Option<(Flow, usize)> {
+        let cost = |line: &Line| line.waiters.values().map(|it| u64::from(it.cost)).sum::<u64>();
+        let (flow, line) = self.lines.iter().max_by_key(|(flow, line)| (cost(line), *flow))?;
+        (!line.waiters.is_empty()).then(|| (flow.clone(), line.waiters.len()))
+    }
+}

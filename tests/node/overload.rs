@@ -1,0 +1,124 @@
+//! A node with more acquires than it can serve. `scripts/availability/overload` measures the times.
+
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use serde_json::json;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+
+use crate::harness::{Client, Node, Start, concurrency, eventually, rate, run};
+
+/// At 10 ms each, their requests would wait for 5 s.
+const CALLERS: usize = 500;
+
+/// Starts a node whose only request thread needs 10 ms to read a POST.
+async fn slow_node() -> Node {
+    let start = Start::dev();
+    let [library, settings] =
+        ["slowdown.so", "slowdown"].map(|it| start.test_dir().path().join(it));
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/availability/overload/slowdown.c");
+    let built = Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status();
+    assert!(built.unwrap().success());
+    std::fs::write(&settings, [0, 10, 0, 0].map(u32::to_ne_bytes).concat()).unwrap();
+    let start = start.env("LD_PRELOAD", library.to_str().unwrap()).env("TOKIO_WORKER_THREADS", "1");
+    start.env("SLOWDOWN_FILE", settings.to_str().unwrap()).run().await
+}
+
+async fn metric(client: &Client, name: &str) -> u64 {
+    let text = client.get("/metrics").await.text;
+    text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap()
+}
+
+/// The callers of the lane `heavy`.
+#[derive(Default)]
+struct Surge {
+    has_ended: AtomicBool,
+    granted: AtomicU64,
+    shed: AtomicU64,
+}
+
+impl Surge {
+    async fn call(&self, client: &Client) {
+        while !self.has_ended.load(Relaxed) {
+            let sent = Instant::now();
+            let response = client.acquire("r", json!({"lane": "heavy"})).await;
+            if response.is_success() {
+                self.granted.fetch_add(1, Relaxed);
+            } else {
+                response.problem(429, "too-many-requests");
+                assert!(sent.elapsed() >= Duration::from_millis(3_500), "shed too early");
+                self.shed.fetch_add(1, Relaxed);
+                tokio::time::sleep(Duration::from_millis(response.u64("retry_after_ms"))).await;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn slow_a_surge_is_shed_in_its_own_lane_and_reported_until_it_ends() {
+    let node = slow_node().await;
+    let (client, surge) = (&node.client, Surge::default());
+    client.create("r", rate(1_000_000, 3_600_000)).await;
+    client.create("lock", concurrency(1)).await;
+    let held = client.granted("lock", json!({"ttl_ms": 600_000})).await;
+    let retry = async || {
+        let body = json!({"lane": "heavy", "ttl_ms": 600_000});
+        client.post_idempotent("/v1/resources/r/acquire", "known", body).await.is(200).id()
+    };
+    let known = retry().await;
+    assert_eq!(metric(client, "ratequeue_acquires_delayed_total").await, 0);
+
+    let bystanders = async {
+        let (began, mut granted) = (Instant::now(), 1);
+        while surge.shed.load(Relaxed) == 0 || granted < 3 {
+            assert!(began.elapsed() < Duration::from_secs(90), "nothing is shed");
+            client.granted("r", json!({"lane": "light"})).await;
+            granted += 1;
+            assert_eq!(retry().await, known);
+            client.extend(&held.id(), json!({})).await.is(200);
+            client.get("/readyz").await.is(200);
+        }
+        assert_eq!(metric(client, "ratequeue_overloaded").await, 1);
+        let health = client.get("/v1/cluster/health").await;
+        assert_eq!(health.body["notices"][0]["kind"], "overload");
+        let doctor = run(&["doctor"], &[("RATEQUEUE_URL", &node.url())]).await;
+        surge.has_ended.store(true, Relaxed);
+        let report = String::from_utf8_lossy(&doctor.stdout);
+        assert!(report.contains("node 1 is overloaded"), "{report}");
+        granted
+    };
+    let heavy = Client::new(node.url());
+    let (granted, _) = tokio::join!(bystanders, join_all((0..CALLERS).map(|_| surge.call(&heavy))));
+
+    eventually("the overload ends", async || {
+        (metric(client, "ratequeue_overloaded").await == 0).then_some(())
+    })
+    .await;
+    assert_eq!(metric(client, "ratequeue_acquires_shed_total").await, surge.shed.load(Relaxed));
+    let used = client.get("/v1/resources/r/usage").await.body["limits"]["tpm"]["used"].clone();
+    assert_eq!(used, granted + surge.granted.load(Relaxed), "a shed acquire has no effect");
+    assert!(node.stderr().contains("this node is overloaded heaviest="), "{}", node.stderr());
+}
+
+#[tokio::test]
+async fn slow_the_acquires_of_clients_that_have_gone_are_not_read() {
+    let node = slow_node().await;
+    node.client.create("r", rate(1_000_000, 3_600_000)).await;
+    let request = b"POST /v1/resources/r/acquire HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    // Four times the capacity for 3 s, from clients that give up after a second.
+    let calls = (0..1_200).map(async |number| {
+        tokio::time::sleep(Duration::from_micros(2_500 * number)).await;
+        let mut stream = TcpStream::connect(node.client.address()).await.unwrap();
+        stream.write_all(request).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    });
+    join_all(calls).await;
+
+    node.client.granted("r", json!({})).await;
+    let counts = std::fs::read(node.test_dir().path().join("slowdown")).unwrap();
+    let read = u64::from_ne_bytes(counts[8..].try_into().unwrap()) / 10_000_000;
+    assert!(read < 900, "the node spent the time of {read} requests");
+}
