@@ -7,6 +7,7 @@ mod credentials;
 mod endings;
 mod fake;
 mod fast;
+mod overload;
 mod queueing;
 mod randomized;
 mod recovery;

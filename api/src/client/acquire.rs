@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use reqwest::Method;
 use serde_json::json;
 
 use super::attempt::{AttemptError, Cause, Request, Response, TimeShare};
 use super::batch::Item;
+use super::deferred::Cleanup;
 use super::ending::{Ending, Unused};
 use super::error::Unavailable;
 use super::held::{Held, confirm};
@@ -142,12 +144,26 @@ impl Acquisition {
         quota::parse(self.ratelimit.as_deref())
     }
 
-    /// Gives up the queue position or the unused lease, within 5 s. If that fails, it expires on
-    /// the server.
+    /// Gives up the queue position or the unused lease, within 5 s. If no node responds, the client
+    /// may keep trying in the background. Otherwise it expires on the server.
     pub async fn give_up(&mut self) -> Result<(), ClientError> {
-        let outcome = self.target.give_up(&self.pending).await;
+        let outcome = self.target.give_up_or_defer(&self.pending).await;
         self.pending = Pending::Nothing;
         outcome
+    }
+
+    /// Gives up after a failure, unless that can wait for an overloaded node.
+    async fn clean_up(&mut self) {
+        self.defer_if_overloaded();
+        // The caller returns the original error.
+        let _ = self.give_up().await;
+    }
+
+    fn defer_if_overloaded(&mut self) {
+        let target = &self.target;
+        if self.pending == Pending::Unknown && target.is_node_overloaded() && target.defer() {
+            self.pending = Pending::Nothing;
+        }
     }
 
     /// Like [`Acquisition::hold`], and cleans up on failure.
@@ -157,8 +173,7 @@ impl Acquisition {
     ) -> Result<Held, ClientError> {
         let held = self.hold(on_wait).await;
         if held.is_err() {
-            // Return the original error. Anything left behind expires on the server.
-            let _ = self.give_up().await;
+            self.clean_up().await;
         }
         held
     }
@@ -174,8 +189,7 @@ impl Acquisition {
                 Ok(granted.lease)
             }
             Err(error) => {
-                // Return the original error. Anything left behind expires on the server.
-                let _ = self.give_up().await;
+                self.clean_up().await;
                 Err(error)
             }
         }
@@ -237,14 +251,13 @@ impl Acquisition {
     /// Sends the acquire once, and records what it may have created.
     async fn poll(&mut self, url: &str, hold: Duration) -> Result<Response, AttemptError> {
         let call = self.target.call(hold, self.is_queued())?;
-        let timeout = self.retries.timeout(&call);
 
         let is_first = self.pending == Pending::Nothing;
         if is_first {
             // Set before sending, in case this future is dropped.
             self.pending = Pending::Unknown;
         }
-        let outcome = self.target.client.attempt(&call, url, timeout).await;
+        let outcome = self.target.client.next_attempt(&call, url, &self.retries).await;
         self.ratelimit = match &outcome {
             Ok(response) => response.ratelimit.clone(),
             Err(failure) => failure.ratelimit.as_deref().map(str::to_owned),
@@ -299,13 +312,28 @@ impl Acquisition {
 
 impl Drop for Acquisition {
     fn drop(&mut self) {
+        self.defer_if_overloaded();
         if self.pending == Pending::Nothing {
             return;
         }
         let (target, pending) =
             (self.target.clone(), std::mem::replace(&mut self.pending, Pending::Nothing));
-        // There is no caller to report to. Anything left behind expires on the server.
-        self.target.client.background.spawn(async move { drop(target.give_up(&pending).await) });
+        // There is no caller to report to.
+        let task = async move { drop(target.give_up_or_defer(&pending).await) };
+        self.target.client.background.spawn(task);
+    }
+}
+
+impl Cleanup for Target {
+    fn send(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async {
+            !matches!(self.give_up(&Pending::Unknown).await, Err(ClientError::Unavailable(_)))
+        })
+    }
+
+    fn is_node_overloaded(&self) -> bool {
+        let nodes = &self.client.nodes;
+        nodes.is_overloaded(&nodes.first(self.subject.as_deref()))
     }
 }
 
@@ -343,6 +371,30 @@ impl Target {
         if let Some((group, _)) = lease.id.rsplit_once('.') {
             nodes.prefer(&group_subject(group), &nodes.first(self.subject.as_deref()));
         }
+    }
+
+    /// Defers a cleanup by key, unless the caller chose the key, which may be in use again by its
+    /// turn.
+    fn defer(&self) -> bool {
+        if self.unused.is_shared {
+            return false;
+        }
+        let Client { background, warnings, .. } = &self.client;
+        let Ok(sender) = background.deferred.add(Box::new(self.clone()), warnings) else {
+            return false;
+        };
+        if let Some(sender) = sender {
+            background.spawn(sender.run());
+        }
+        true
+    }
+
+    async fn give_up_or_defer(&self, pending: &Pending) -> Result<(), ClientError> {
+        let outcome = self.give_up(pending).await;
+        if *pending == Pending::Unknown && matches!(outcome, Err(ClientError::Unavailable(_))) {
+            self.defer();
+        }
+        outcome
     }
 
     async fn give_up(&self, pending: &Pending) -> Result<(), ClientError> {

@@ -207,7 +207,8 @@ impl Drop for HangDetector<'_> {
     fn drop(&mut self) {
         if !self.is_over && Instant::now() >= self.hung_at {
             self.client.nodes.silent(self.url);
-            self.client.connector.reset();
+            self.client.nodes.record_late(self.url);
+            self.client.reset_connections(self.url);
         }
     }
 }
@@ -233,12 +234,21 @@ impl Client {
         detector.is_over = true;
         match &outcome {
             Ok(response) => self.warnings.emit_from(&response.body),
-            Err(AttemptError { cause: Cause::TimedOut | Cause::Disconnected, .. }) => {
-                self.connector.reset();
+            Err(AttemptError { cause: Cause::TimedOut, .. }) => {
+                self.nodes.record_late(url);
+                self.reset_connections(url);
             }
+            Err(AttemptError { cause: Cause::Disconnected, .. }) => self.reset_connections(url),
             Err(_) => {}
         }
         outcome
+    }
+
+    /// Closes the idle connections after a failure, unless the node is only slow.
+    fn reset_connections(&self, url: &str) {
+        if !self.nodes.is_slow(url) {
+            self.connector.reset();
+        }
     }
 
     /// Sends a request without batching.

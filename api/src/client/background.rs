@@ -1,9 +1,12 @@
 //! Releases that no caller waits for.
 
+use std::sync::Arc;
+
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
 use super::Client;
+use super::deferred::Deferred;
 
 /// Releases that may wait for the end of an outage.
 const RETRIES_MAX: usize = 10_000;
@@ -18,6 +21,7 @@ pub(super) struct Background {
     tasks: watch::Sender<()>,
     pub retries: Semaphore,
     pub turns: Semaphore,
+    pub deferred: Arc<Deferred>,
 }
 
 impl Default for Background {
@@ -26,6 +30,7 @@ impl Default for Background {
             tasks: watch::Sender::new(()),
             retries: Semaphore::new(RETRIES_MAX),
             turns: Semaphore::new(TURNS_MAX),
+            deferred: Arc::default(),
         }
     }
 }
@@ -52,7 +57,9 @@ impl Client {
     ///
     /// Dropping a [`Held`](super::Held) or an [`Acquisition`](super::Acquisition) starts such a
     /// release, and so does [`Held::release_in_background`](super::Held::release_in_background).
+    /// So may an acquire that fails while its node is overloaded or unavailable.
     pub async fn flush(&self) {
+        let _hurry = self.background.deferred.hurry();
         // A release that is still running has no caller to report to, and its lease expires.
         let _ = tokio::time::timeout(self.timeout, self.background.tasks.closed()).await;
     }

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use super::overload::{Overload, SILENT_AFTER};
+
 /// Maximum number of cached leader hints. An eviction costs one forwarded request.
 const SUBJECTS_MAX: usize = 1_024;
 /// A suspect node is probed this often while responses name it as the leader.
@@ -40,6 +42,7 @@ struct State {
     reached: BTreeMap<usize, Instant>,
     /// The time of each unreachable node's last health check.
     unreachable: BTreeMap<usize, Instant>,
+    overload: BTreeMap<usize, Overload>,
     /// The earliest time for the next check of all nodes.
     check_at: Option<Instant>,
     /// The time of the next probe, from a failover until the first URL works again.
@@ -164,6 +167,30 @@ impl Nodes {
         }
     }
 
+    pub fn record_late(&self, url: &str) {
+        if let Some((at, mut state)) = self.lock_for(url) {
+            state.overload.entry(at).or_default().record_late(Instant::now());
+        }
+    }
+
+    pub fn is_overloaded(&self, url: &str) -> bool {
+        self.lock_for(url).is_some_and(|(at, state)| state.is_overloaded(at))
+    }
+
+    /// Returns true if a node is overloaded and still responds, so its timeouts are no sign of dead
+    /// connections.
+    pub fn is_slow(&self, url: &str) -> bool {
+        self.lock_for(url).is_some_and(|(at, state)| {
+            state.is_overloaded(at)
+                && state.reached.get(&at).is_some_and(|reached| reached.elapsed() < SILENT_AFTER)
+        })
+    }
+
+    /// Returns true if a node is overloaded, and an attempt need not leave time for another node.
+    pub fn deserves_patience(&self, url: &str) -> bool {
+        if self.len() == 1 { self.is_overloaded(url) } else { self.is_slow(url) }
+    }
+
     pub fn are_all_unreachable(&self) -> bool {
         self.state.lock().is_ok_and(|state| {
             let recent = state.unreachable.values().filter(|at| at.elapsed() < CHECK_VALID_FOR);
@@ -245,6 +272,10 @@ impl Nodes {
 }
 
 impl State {
+    fn is_overloaded(&self, at: usize) -> bool {
+        self.overload.get(&at).is_some_and(|overload| overload.applies(Instant::now()))
+    }
+
     fn reach(&mut self, at: usize) {
         self.reached.insert(at, Instant::now());
         self.unreachable.remove(&at);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rand::RngExt;
 use reqwest::Method;
 
-use super::attempt::{AttemptError, Cause, Request, Response, TimeShare};
+use super::attempt::{AttemptError, AttemptResult, Cause, Request, Response, TimeShare};
 use super::error::Unavailable;
 use super::{Client, ClientError};
 use crate::error::ErrorCode;
@@ -236,6 +236,29 @@ impl Retries {
 }
 
 impl Client {
+    /// Makes one attempt. At an overloaded node it gets all of the time that is left. Extends and
+    /// long polls keep their shares, because a lease or a queue position depends on them.
+    pub(super) async fn next_attempt(
+        &self,
+        call: &Request<'_>,
+        url: &str,
+        retries: &Retries,
+    ) -> AttemptResult {
+        let (now, mut timeout) = (Instant::now(), retries.timeout(call));
+        let is_patient = call.share == TimeShare::Half
+            && call.hold.is_zero()
+            && self.nodes.deserves_patience(url);
+        if is_patient {
+            timeout = timeout.max(retries.until.saturating_duration_since(now).min(TRY_MAX));
+        }
+        let result = self.attempt(call, url, timeout).await;
+        let has_response = result.as_ref().err().is_none_or(|failure| failure.status.is_some());
+        if is_patient && has_response && now.elapsed() > timeout / 2 {
+            self.nodes.record_late(url);
+        }
+        result
+    }
+
     /// Tries one node after another until the request succeeds, fails for good, or times out.
     pub(super) async fn retry(
         &self,
@@ -244,7 +267,7 @@ impl Client {
     ) -> Result<Response, ClientError> {
         loop {
             let url = self.nodes.first(call.subject.as_deref());
-            match self.attempt(call, &url, retries.timeout(call)).await {
+            match self.next_attempt(call, &url, &retries).await {
                 Ok(response) => return Ok(response),
                 Err(failure) => retries.wait_to_retry(self, call, &url, failure).await?,
             }

@@ -1,0 +1,165 @@
+//! Cleanups by key that wait for an overloaded or unavailable node.
+//!
+//! Such a cleanup repeats an acquire, and releases its lease. It costs the node as much as a call,
+//! and a surge leaves thousands of them. None may be skipped, because a grant whose response was
+//! lost keeps its slot and is billed. So one task sends them in small batches, and leaves most of
+//! an overloaded node's time to other requests.
+//!
+//! The oldest go first, because the server evicts a key 60 s after its lease has ended. A later
+//! cleanup is harmless: it creates a lease and releases it as unused.
+
+use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures::future::{BoxFuture, join_all};
+
+use super::warnings::Warnings;
+use crate::caps::BATCH_ITEMS_MAX;
+
+const DEFERRED_MAX: usize = 100_000;
+const BATCH_MAX: usize = 32;
+/// The pause after a batch to an overloaded node, as a multiple of the time that the batch took.
+const PAUSE_FACTOR: u32 = 3;
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+const RETRY_FOR: Duration = Duration::from_secs(600);
+
+/// An acquire whose outcome is unknown.
+pub(super) trait Cleanup: Debug + Send + Sync {
+    /// Returns false if no node responded. Cleanups that start together share their requests.
+    fn send(&self) -> BoxFuture<'_, bool>;
+    fn is_node_overloaded(&self) -> bool;
+}
+
+#[derive(Debug)]
+struct Entry {
+    cleanup: Box<dyn Cleanup>,
+    until: Instant,
+}
+
+/// The deferred cleanups of a client and its clones.
+#[derive(Debug, Default)]
+pub(super) struct Deferred {
+    /// The queue exists for as long as its [`Sender`] does.
+    queue: Mutex<Option<VecDeque<Entry>>>,
+    /// The number of live [`Hurry`] guards.
+    hurried: AtomicUsize,
+}
+
+/// Lifts the pacing until it is dropped, because the program is ending.
+pub(super) struct Hurry<'a>(&'a Deferred);
+
+/// The queue has no free space.
+pub(super) struct Full;
+
+/// The task that empties the queue. If it is dropped earlier, it reports the rest as lost.
+pub(super) struct Sender {
+    deferred: Arc<Deferred>,
+    warnings: Arc<Warnings>,
+    /// The number of cleanups that are being sent, or `None` once the queue has ended.
+    in_flight: Option<usize>,
+}
+
+impl Deferred {
+    /// Queues a cleanup. Returns a sender, which the caller must run, if there is none yet.
+    pub fn add(
+        self: &Arc<Self>,
+        cleanup: Box<dyn Cleanup>,
+        warnings: &Arc<Warnings>,
+    ) -> Result<Option<Sender>, Full> {
+        let mut state = self.lock();
+        let (is_new, queue) = (state.is_none(), state.get_or_insert_default());
+        if queue.len() >= DEFERRED_MAX {
+            return Err(Full);
+        }
+        queue.push_back(Entry { cleanup, until: Instant::now() + RETRY_FOR });
+        Ok(is_new.then(|| Sender {
+            deferred: Arc::clone(self),
+            warnings: Arc::clone(warnings),
+            in_flight: Some(0),
+        }))
+    }
+
+    pub fn hurry(&self) -> Hurry<'_> {
+        self.hurried.fetch_add(1, Relaxed);
+        Hurry(self)
+    }
+
+    fn is_hurried(&self) -> bool {
+        self.hurried.load(Relaxed) > 0
+    }
+
+    /// Removes the oldest cleanups. If there are none, the queue ends.
+    fn next_batch(&self) -> Option<Vec<Entry>> {
+        let mut state = self.lock();
+        state.take_if(|queue| queue.is_empty());
+        let queue = state.as_mut()?;
+        let count = if self.is_hurried() { BATCH_ITEMS_MAX } else { BATCH_MAX };
+        Some(queue.drain(..count.min(queue.len())).collect())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<VecDeque<Entry>>> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Sender {
+    pub async fn run(mut self) {
+        while let Some(batch) = self.deferred.next_batch() {
+            self.in_flight = Some(batch.len());
+            let pause = self.send(batch).await;
+            self.in_flight = Some(0);
+            tokio::time::sleep(pause).await;
+        }
+        self.in_flight = None;
+    }
+
+    /// Sends one batch, and returns the pause before the next.
+    async fn send(&self, batch: Vec<Entry>) -> Duration {
+        let began = Instant::now();
+        let results = join_all(batch.iter().map(|entry| entry.cleanup.send())).await;
+        let pause = if results.contains(&false) {
+            PAUSE_MAX
+        } else if !self.deferred.is_hurried()
+            && batch.iter().any(|entry| entry.cleanup.is_node_overloaded())
+        {
+            (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX)
+        } else {
+            Duration::ZERO
+        };
+
+        let failed = batch.into_iter().zip(results).filter(|(_, is_done)| !is_done);
+        let (retried, overdue): (Vec<_>, Vec<_>) =
+            failed.map(|(entry, _)| entry).partition(|entry| Instant::now() < entry.until);
+        // They move to the end, so that those of a lost region block no others.
+        self.deferred.lock().get_or_insert_default().extend(retried);
+        self.report_lost(overdue.len(), "no node responded for ten minutes");
+        pause
+    }
+
+    fn report_lost(&self, count: usize, cause: &str) {
+        if count > 0 {
+            self.warnings.emit(&format!(
+                "{count} failed acquires were not cleaned up ({cause}); any lease of theirs will expire"
+            ));
+        }
+    }
+}
+
+impl Drop for Sender {
+    fn drop(&mut self) {
+        if let Some(in_flight) = self.in_flight {
+            let queue = self.deferred.lock().take().unwrap_or_default();
+            self.report_lost(in_flight + queue.len(), "the client has stopped");
+        }
+    }
+}
+
+impl Drop for Hurry<'_> {
+    fn drop(&mut self) {
+        self.0.hurried.fetch_sub(1, Relaxed);
+    }
+}
