@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
 use ratequeue_api::AcquireOptions;
-use ratequeue_api::client::Held;
+use ratequeue_api::client::{ClientError, Held};
 use ratequeue_api::lease::{AcquireRequest, Load};
 use tokio::sync::Notify;
 
 use crate::args::OnUnavailable;
 use crate::cold_start::Creator;
-use crate::local::{Decision, Grant};
+use crate::local::{self, Decision, Grant};
 use crate::options::Options;
 use crate::provider::maximum;
 use crate::provider::request::{Request, Tokens};
@@ -27,6 +27,8 @@ const FALLBACK_TIMING: (Duration, Duration) = (Duration::from_secs(1), Duration:
 const DOWN: Duration = Duration::from_secs(5);
 /// With a fallback, a response that is overdue by this much starts a health check of all nodes.
 const CHECK_AFTER: Duration = Duration::from_millis(500);
+/// A resource is overloaded, and not unavailable, while its last decision is this recent.
+const SERVED_WITHIN: Duration = Duration::from_millis(500);
 /// Acquires that are repeated with a smaller estimate.
 const CAPPED_RETRIES_MAX: usize = 3;
 
@@ -136,7 +138,8 @@ async fn admit_load(
             // The first node that responds ends the outage for the other resources.
             proxy.client.check_nodes();
         }
-        let down_until = if let Some(until) = down_until(proxy, resource) {
+        let can_grant = || can_grant_locally(choice, resource, &request.load(estimate));
+        let down_until = if let Some(until) = down_until(proxy, resource, can_grant) {
             until
         } else {
             let wait = proxy.args.wait.saturating_sub(began.elapsed());
@@ -148,7 +151,7 @@ async fn admit_load(
                 ..AcquireRequest::default()
             });
             request.lane.clone_from(&place.lane);
-            match acquire(proxy, &resource.name, request).await {
+            match acquire(proxy, resource, request).await {
                 Err(error) if error.is_unavailable() && choice != OnUnavailable::Deny => {
                     mark_down(proxy, resource, &error)
                 }
@@ -180,10 +183,18 @@ fn all_down_until(proxy: &Proxy) -> Option<Instant> {
     proxy.down_until.lock().filter(|until| Instant::now() < *until && proxy.client.is_unreachable())
 }
 
-/// Returns the end of the current outage of a resource.
-fn down_until(proxy: &Proxy, resource: &Resource) -> Option<Instant> {
+/// Returns the end of the outage that applies to a request. If the fallback would only reject it, an
+/// outage of all resources does not apply, because a node may return in time.
+fn down_until(proxy: &Proxy, resource: &Resource, can_grant: impl Fn() -> bool) -> Option<Instant> {
     all_down_until(proxy)
+        .filter(|_| can_grant())
         .or_else(|| resource.down_until.lock().filter(|until| Instant::now() < *until))
+}
+
+fn can_grant_locally(choice: OnUnavailable, resource: &Resource, load: &Load) -> bool {
+    let OnUnavailable::Local(share) = choice else { return true };
+    let limits = resource.local_limits();
+    !limits.is_empty() && limits.values().all(|limit| local::fits(limit, share, load))
 }
 
 fn mark_down(proxy: &Proxy, resource: &Resource, error: &Rejection) -> Instant {
@@ -205,13 +216,19 @@ fn mark_down(proxy: &Proxy, resource: &Resource, error: &Rejection) -> Instant {
 /// Acquires from the cluster. If the future is dropped, the queue position is given up.
 async fn acquire(
     proxy: &Proxy,
-    name: &str,
+    resource: &Resource,
     mut request: AcquireOptions,
 ) -> Result<Held, Rejection> {
     let is_deny = proxy.args.on_unavailable == OnUnavailable::Deny;
     let (hold, patience) = if is_deny { DENY_TIMING } else { FALLBACK_TIMING };
     request.hold_ms = millis(hold);
-    let mut acquisition = proxy.acquirer.request(name).options(request).start();
+    let deadline = Instant::now() + Duration::from_millis(request.wait_ms);
+    let mut acquisition = proxy.acquirer.request(&resource.name).options(request).start();
+    let record_served = || {
+        if !is_deny {
+            *resource.served_at.lock() = Some(Instant::now());
+        }
+    };
 
     // The client alone would keep a queued request going until its wait is over.
     let progress = Notify::new();
@@ -225,6 +242,7 @@ async fn acquire(
                     proxy.client.check_nodes();
                 }
                 tokio::time::sleep(patience.saturating_sub(CHECK_AFTER)).await;
+                outlast_overload(resource, patience, deadline).await;
             };
             tokio::select! {
                 biased;
@@ -234,13 +252,48 @@ async fn acquire(
             due = hold;
         }
     };
-    tokio::select! {
-        held = acquisition.hold(|_| progress.notify_one()) => Ok(held?),
+    let on_wait = |_: &_| {
+        record_served();
+        progress.notify_one();
+    };
+    let result = tokio::select! {
+        held = acquisition.hold(on_wait) => {
+            if matches!(held, Ok(_) | Err(ClientError::Problem(_))) {
+                record_served();
+            }
+            held.map_err(Rejection::from)
+        }
         () = silence => {
             let urls = proxy.client.urls().join(", ");
             Err(Rejection::unavailable(format!("no node completed the acquire: {urls}")))
         }
+    };
+    result.map_err(|error| unless_overloaded(resource, error))
+}
+
+fn is_served_within(resource: &Resource, time: Duration) -> bool {
+    resource.served_at.lock().is_some_and(|at| at.elapsed() < time)
+}
+
+/// Waits while nodes keep deciding other acquires of the resource, because that is no outage.
+async fn outlast_overload(resource: &Resource, patience: Duration, deadline: Instant) {
+    while is_served_within(resource, patience) {
+        if Instant::now() >= deadline && is_served_within(resource, SERVED_WITHIN / 2) {
+            return;
+        }
+        tokio::time::sleep(SERVED_WITHIN / 4).await;
     }
+}
+
+/// Turns an unavailable cluster into a timeout if it has just decided another acquire of the
+/// resource. The fallback would bypass limits that still work.
+fn unless_overloaded(resource: &Resource, error: Rejection) -> Rejection {
+    if !(error.is_unavailable() && is_served_within(resource, SERVED_WITHIN)) {
+        return error;
+    }
+    let why = "the nodes are completing other acquires of this proxy, but not this one";
+    let message = format!("{}: {why}: {error}", resource.name);
+    Rejection::new(StatusCode::TOO_MANY_REQUESTS, "wait-timeout", message)
 }
 
 /// Waits for the local limits. Returns `None` when it is time to try the cluster again.

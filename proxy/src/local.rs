@@ -63,8 +63,7 @@ impl LocalLimiter {
         let mut wait = None;
         for (name, limit) in limits {
             let (cost, quota) = (cost(limit, load), share_of(limit.quota, share));
-            // A load that the server would grant is not too large merely because the burst is shared.
-            if cost > quota.min(limit.capacity()) {
+            if !fits(limit, share, load) {
                 return Decision::Never;
             }
             let used_max = quota - cost;
@@ -118,6 +117,12 @@ impl LocalLimiter {
             bucket.charge(amount, pace, now);
         }
     }
+}
+
+/// Returns false if a load exceeds the share of a limit.
+pub fn fits(limit: &Limit, share: f64, load: &Load) -> bool {
+    // A load that the server would grant is not too large merely because the burst is shared.
+    cost(limit, load) <= share_of(limit.quota, share).min(limit.capacity())
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "a share of an integer")]

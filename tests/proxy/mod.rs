@@ -4,6 +4,7 @@ mod adaptive;
 mod budgets;
 mod buffer;
 mod charges;
+mod fallback;
 mod feedback;
 mod forwarding;
 mod lanes;
