@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
 use ratequeue_api::AcquireOptions;
-use ratequeue_api::client::{ClientError, Held};
+use ratequeue_api::client::Held;
 use ratequeue_api::lease::{AcquireRequest, Load};
 use tokio::sync::Notify;
 
@@ -27,8 +27,6 @@ const FALLBACK_TIMING: (Duration, Duration) = (Duration::from_secs(1), Duration:
 const DOWN: Duration = Duration::from_secs(5);
 /// With a fallback, a response that is overdue by this much starts a health check of all nodes.
 const CHECK_AFTER: Duration = Duration::from_millis(500);
-/// A resource is overloaded, and not unavailable, while its last decision is this recent.
-const SERVED_WITHIN: Duration = Duration::from_millis(500);
 /// Acquires that are repeated with a smaller estimate.
 const CAPPED_RETRIES_MAX: usize = 3;
 
@@ -151,7 +149,7 @@ async fn admit_load(
                 ..AcquireRequest::default()
             });
             request.lane.clone_from(&place.lane);
-            match acquire(proxy, resource, request).await {
+            match acquire(proxy, &resource.name, request).await {
                 Err(error) if error.is_unavailable() && choice != OnUnavailable::Deny => {
                     mark_down(proxy, resource, &error)
                 }
@@ -216,19 +214,13 @@ fn mark_down(proxy: &Proxy, resource: &Resource, error: &Rejection) -> Instant {
 /// Acquires from the cluster. If the future is dropped, the queue position is given up.
 async fn acquire(
     proxy: &Proxy,
-    resource: &Resource,
+    name: &str,
     mut request: AcquireOptions,
 ) -> Result<Held, Rejection> {
     let is_deny = proxy.args.on_unavailable == OnUnavailable::Deny;
     let (hold, patience) = if is_deny { DENY_TIMING } else { FALLBACK_TIMING };
     request.hold_ms = millis(hold);
-    let deadline = Instant::now() + Duration::from_millis(request.wait_ms);
-    let mut acquisition = proxy.acquirer.request(&resource.name).options(request).start();
-    let record_served = || {
-        if !is_deny {
-            *resource.served_at.lock() = Some(Instant::now());
-        }
-    };
+    let mut acquisition = proxy.acquirer.request(name).options(request).start();
 
     // The client alone would keep a queued request going until its wait is over.
     let progress = Notify::new();
@@ -242,7 +234,6 @@ async fn acquire(
                     proxy.client.check_nodes();
                 }
                 tokio::time::sleep(patience.saturating_sub(CHECK_AFTER)).await;
-                outlast_overload(resource, patience, deadline).await;
             };
             tokio::select! {
                 biased;
@@ -252,48 +243,13 @@ async fn acquire(
             due = hold;
         }
     };
-    let on_wait = |_: &_| {
-        record_served();
-        progress.notify_one();
-    };
-    let result = tokio::select! {
-        held = acquisition.hold(on_wait) => {
-            if matches!(held, Ok(_) | Err(ClientError::Problem(_))) {
-                record_served();
-            }
-            held.map_err(Rejection::from)
-        }
+    tokio::select! {
+        held = acquisition.hold(|_| progress.notify_one()) => Ok(held?),
         () = silence => {
             let urls = proxy.client.urls().join(", ");
             Err(Rejection::unavailable(format!("no node completed the acquire: {urls}")))
         }
-    };
-    result.map_err(|error| unless_overloaded(resource, error))
-}
-
-fn is_served_within(resource: &Resource, time: Duration) -> bool {
-    resource.served_at.lock().is_some_and(|at| at.elapsed() < time)
-}
-
-/// Waits while nodes keep deciding other acquires of the resource, because that is no outage.
-async fn outlast_overload(resource: &Resource, patience: Duration, deadline: Instant) {
-    while is_served_within(resource, patience) {
-        if Instant::now() >= deadline && is_served_within(resource, SERVED_WITHIN / 2) {
-            return;
-        }
-        tokio::time::sleep(SERVED_WITHIN / 4).await;
     }
-}
-
-/// Turns an unavailable cluster into a timeout if it has just decided another acquire of the
-/// resource. The fallback would bypass limits that still work.
-fn unless_overloaded(resource: &Resource, error: Rejection) -> Rejection {
-    if !(error.is_unavailable() && is_served_within(resource, SERVED_WITHIN)) {
-        return error;
-    }
-    let why = "the nodes are completing other acquires of this proxy, but not this one";
-    let message = format!("{}: {why}: {error}", resource.name);
-    Rejection::new(StatusCode::TOO_MANY_REQUESTS, "wait-timeout", message)
 }
 
 /// Waits for the local limits. Returns `None` when it is time to try the cluster again.

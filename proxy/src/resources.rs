@@ -60,8 +60,6 @@ pub struct Resource {
     pub local: Mutex<LocalLimiter>,
     /// Until then, the fallback applies without trying the cluster.
     pub down_until: Mutex<Option<Instant>>,
-    /// The time at which a node last decided an acquire. Only kept with a fallback.
-    pub served_at: Mutex<Option<Instant>>,
     definition: Mutex<Arc<Definition>>,
     cold_start: ColdStart,
     fresh_until: Mutex<Option<Instant>>,

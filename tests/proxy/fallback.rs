@@ -1,15 +1,15 @@
-//! Requests to which the fallback does not apply.
+//! The requests to which the fallback applies.
 
 use std::time::Duration;
 
-use super::setup::{ProxyProcess, Upstream, assert_rejected};
+use super::setup::{ProxyProcess, Upstream, assert_rejected, send};
 
 /// The response of a scripted node that has no free capacity.
 const NO_CAPACITY: &str =
     r#"{"type": "t", "title": "t", "status": 429, "code": "queue-full", "detail": "d"}"#;
 
 #[tokio::test]
-async fn an_acquire_that_starves_beside_decided_ones_does_not_fall_back() {
+async fn an_acquire_that_starves_beside_decided_ones_falls_back() {
     let (node, upstream) = (Upstream::start().await, Upstream::start().await);
     let flags = ["--on-unavailable", "allow", "--wait", "0"];
     let proxy = ProxyProcess::start(&node.url, &upstream.url, "r", &flags).await;
@@ -23,16 +23,16 @@ async fn an_acquire_that_starves_beside_decided_ones_does_not_fall_back() {
             }
         }
     });
-    let starved = proxy.chat().header("ratequeue-lane", "starved");
+    let _starved = send(proxy.chat().header("ratequeue-lane", "starved"));
     let others = async {
         loop {
-            assert_rejected(proxy.chat(), 429, "queue-full", false).await;
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            send(proxy.chat());
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
     tokio::select! {
-        _ = assert_rejected(starved, 429, "wait-timeout", false) => {}
-        () = async { tokio::time::sleep(Duration::from_millis(500)).await; others.await } => {}
+        _ = upstream.next() => {}
+        () = others => {}
     }
 }
 
