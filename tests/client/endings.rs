@@ -80,14 +80,24 @@ fn used(units: u64) -> Report {
 }
 
 #[tokio::test]
-async fn only_the_release_of_a_priced_lease_is_retried_after_an_outage() {
+async fn every_release_is_retried_after_an_outage() {
+    for resource in ["plain", "priced"] {
+        let setup = Setup::start(Some(problem(503, "no-leader")));
+        let result = setup.hold(resource).await.release_with(&used(2)).await;
+        assert!(matches!(result, Err(ClientError::Unavailable(_))));
+        setup.state.lock().error = None;
+        setup.assert_only_release(json!({"used": 2})).await;
+    }
+}
+
+#[tokio::test]
+async fn a_background_release_warns_when_it_fails_and_when_it_is_lost() {
     let setup = Setup::start(Some(problem(503, "no-leader")));
-    let (plain, priced) = (setup.hold("plain").await, setup.hold("priced").await);
-    plain.release_in_background(used(1));
-    assert!(matches!(priced.release_with(&used(2)).await, Err(ClientError::Unavailable(_))));
-    eventually("the plain release fails", || async { setup.state.lock().warnings.pop() }).await;
-    setup.state.lock().error = None;
-    setup.assert_only_release(json!({"used": 2})).await;
+    setup.hold("plain").await.release_in_background(used(1));
+    eventually("the release fails", || async { setup.state.lock().warnings.pop() }).await;
+    setup.state.lock().error = Some(problem(403, "forbidden"));
+    let warning = eventually("it is lost", || async { setup.state.lock().warnings.pop() }).await;
+    assert!(warning.starts_with("a release is lost (forbidden)"), "{warning}");
 }
 
 #[tokio::test]

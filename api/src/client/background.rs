@@ -15,23 +15,26 @@ const TURNS_MAX: usize = 32;
 
 /// The background tasks of a client and its clones. There is at most one for each lease or acquire,
 /// and each has a time limit.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Background {
     /// Each task holds a receiver until it ends. A message cancels the tasks.
     tasks: watch::Sender<()>,
-    pub retries: Semaphore,
-    pub turns: Semaphore,
+    /// The releases on which a bill may depend. The others must not displace them.
+    pub billed: Retrying,
+    pub unbilled: Retrying,
     pub deferred: Arc<Deferred>,
 }
 
-impl Default for Background {
+/// The bounds of the releases that are retried.
+#[derive(Debug)]
+pub(super) struct Retrying {
+    pub places: Semaphore,
+    pub turns: Semaphore,
+}
+
+impl Default for Retrying {
     fn default() -> Self {
-        Self {
-            tasks: watch::Sender::new(()),
-            retries: Semaphore::new(RETRIES_MAX),
-            turns: Semaphore::new(TURNS_MAX),
-            deferred: Arc::default(),
-        }
+        Self { places: Semaphore::new(RETRIES_MAX), turns: Semaphore::new(TURNS_MAX) }
     }
 }
 
@@ -57,7 +60,7 @@ impl Client {
     ///
     /// Dropping a [`Held`](super::Held) or an [`Acquisition`](super::Acquisition) starts such a
     /// release, and so does [`Held::release_in_background`](super::Held::release_in_background).
-    /// So may an acquire that fails while its node is overloaded or unavailable.
+    /// So may an acquire or a release that fails while its node is overloaded or unavailable.
     pub async fn flush(&self) {
         let _hurry = self.background.deferred.hurry();
         // A release that is still running has no caller to report to, and its lease expires.

@@ -1,8 +1,9 @@
 //! The one path by which a lease ends, whether it is released, dropped or given up.
 //!
-//! The caller waits only for the first round of attempts. If no node completes it and the lease has
-//! spend or budgets, the release continues in the background, because the server would otherwise
-//! bill the reservation. Such a report is either delivered or logged.
+//! The caller waits only for the first round of attempts. If no node completes it, the release
+//! continues in the background, because the lease would otherwise keep its slot until it expires.
+//! With spend or budgets, the server would also bill the reservation. Such a report is either
+//! delivered or logged.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -49,8 +50,10 @@ pub(super) struct Ending {
     began: Instant,
     /// Time limit for the first round of attempts.
     timeout: Duration,
-    /// True if the release outlasts an outage.
-    is_retried: bool,
+    /// The lease's TTL, after which it has expired without a release.
+    ttl: Duration,
+    /// True if the release matters even after that.
+    may_be_billed: bool,
     /// The resource and the lane, for as long as their bill depends on this release.
     payer: Option<(String, Option<String>)>,
     /// The reason that is logged if the release is dropped.
@@ -74,10 +77,11 @@ impl Ending {
             client: client.clone(),
             id: lease.id.clone(),
             // Only a grant that has arrived shows whether it is billed.
-            is_retried: is_billed || report.unused && lease.state != LeaseState::Held,
+            may_be_billed: is_billed || report.unused && lease.state != LeaseState::Held,
             report,
             began: Instant::now(),
             timeout,
+            ttl: Duration::from_millis(lease.expires_in_ms.unwrap_or_default()),
             payer: is_billed.then(|| (lease.resource.clone(), lease.lane.clone())),
             cause: "the client has stopped",
         }
@@ -109,7 +113,7 @@ impl Ending {
     }
 
     fn conclude(mut self, result: &Result<ReleasedDetail, ClientError>) {
-        if self.is_retried && !self.settle(result) {
+        if !self.settle(result) {
             self.client.background.clone().spawn(self.retry());
         }
     }
@@ -128,27 +132,40 @@ impl Ending {
 
     async fn retry(mut self) {
         let client = self.client.clone();
-        let Ok(_place) = client.background.retries.try_acquire() else {
+        let (retrying, time) = if self.may_be_billed {
+            (&client.background.billed, self.ttl.max(RETRY_FOR))
+        } else {
+            (&client.background.unbilled, self.ttl.saturating_sub(self.began.elapsed()))
+        };
+        let Ok(_place) = retrying.places.try_acquire() else {
             return self.lose("too many releases are waiting for a node");
         };
         let rounds = async {
             loop {
                 tokio::time::sleep(ROUND_PAUSE).await;
-                let _turn = client.background.turns.acquire().await;
+                let _turn = retrying.turns.acquire().await;
                 let report = self.report.aged(self.began.elapsed());
                 let result = client.release_within(ROUND, &self.id, &report).await;
                 if self.settle(&result) {
-                    break;
+                    return result;
                 }
             }
         };
-        if tokio::time::timeout(RETRY_FOR, rounds).await.is_err() {
-            self.lose("no node responded for ten minutes");
+        match tokio::time::timeout(time, rounds).await {
+            Ok(Err(error)) if !error.is_end_of_lease() => self.lose(self.cause),
+            Ok(_) => {}
+            Err(_) => self.cause = "no node responded for ten minutes",
         }
     }
 
+    /// Gives up before the lease has expired.
     fn lose(&mut self, cause: &'static str) {
         self.cause = cause;
+        if self.payer.is_none() {
+            self.client
+                .warnings
+                .emit(&format!("a release is lost ({cause}); its lease will expire"));
+        }
     }
 }
 

@@ -189,8 +189,8 @@ impl Held {
 
     /// Releases the lease with usage and provider feedback. See [`Client::release_with`].
     ///
-    /// If no node responds and the lease has spend or budgets, this returns the error, and the
-    /// release is retried in the background for ten minutes.
+    /// If no node responds, this returns the error, and the release is retried in the background
+    /// until the lease has expired. With spend or budgets, it is retried for at least ten minutes.
     pub async fn release_with(self, report: &Report) -> Result<Released, ClientError> {
         self.release_detailed(report).await.map(|released| released.base)
     }
