@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use reqwest::Method;
 use serde_json::json;
+use tokio::sync::oneshot;
 
 use super::attempt::{AttemptError, Cause, Request, Response, TimeShare};
 use super::batch::Item;
@@ -152,18 +153,23 @@ impl Acquisition {
         outcome
     }
 
-    /// Gives up after a failure, unless that can wait for an overloaded node.
+    /// Gives up after a failure. It waits for a deferred cleanup too, because the program may end
+    /// with the error.
     async fn clean_up(&mut self) {
-        self.defer_if_overloaded();
-        // The caller returns the original error.
-        let _ = self.give_up().await;
+        if let Some(done) = self.defer_if_overloaded() {
+            let _ = tokio::time::timeout(GIVE_UP_MAX, done).await;
+        } else {
+            // The caller returns the original error.
+            let outcome = self.give_up().await;
+            self.target.warn_if_rejected(&outcome);
+        }
     }
 
-    fn defer_if_overloaded(&mut self) {
-        let target = &self.target;
-        if self.pending == Pending::Unknown && target.is_node_overloaded() && target.defer() {
-            self.pending = Pending::Nothing;
+    fn defer_if_overloaded(&mut self) -> Option<oneshot::Receiver<()>> {
+        if self.pending != Pending::Unknown || !self.target.is_node_overloaded() {
+            return None;
         }
+        self.target.defer().inspect(|_| self.pending = Pending::Nothing)
     }
 
     /// Like [`Acquisition::hold`], and cleans up on failure.
@@ -257,7 +263,7 @@ impl Acquisition {
             // Set before sending, in case this future is dropped.
             self.pending = Pending::Unknown;
         }
-        let outcome = self.target.client.next_attempt(&call, url, &self.retries).await;
+        let outcome = self.target.client.next_attempt(&call, url, &self.retries, true).await;
         self.ratelimit = match &outcome {
             Ok(response) => response.ratelimit.clone(),
             Err(failure) => failure.ratelimit.as_deref().map(str::to_owned),
@@ -319,7 +325,9 @@ impl Drop for Acquisition {
         let (target, pending) =
             (self.target.clone(), std::mem::replace(&mut self.pending, Pending::Nothing));
         // There is no caller to report to.
-        let task = async move { drop(target.give_up_or_defer(&pending).await) };
+        let task = async move {
+            target.warn_if_rejected(&target.give_up_or_defer(&pending).await);
+        };
         self.target.client.background.spawn(task);
     }
 }
@@ -327,7 +335,9 @@ impl Drop for Acquisition {
 impl Cleanup for Target {
     fn send(&self) -> BoxFuture<'_, bool> {
         Box::pin(async {
-            !matches!(self.give_up(&Pending::Unknown).await, Err(ClientError::Unavailable(_)))
+            let outcome = self.give_up(&Pending::Unknown).await;
+            self.warn_if_rejected(&outcome);
+            !matches!(outcome, Err(ClientError::Unavailable(_)))
         })
     }
 
@@ -374,19 +384,29 @@ impl Target {
     }
 
     /// Defers a cleanup by key, unless the caller chose the key, which may be in use again by its
-    /// turn.
-    fn defer(&self) -> bool {
+    /// turn. The channel closes when the cleanup has ended.
+    fn defer(&self) -> Option<oneshot::Receiver<()>> {
         if self.unused.is_shared {
-            return false;
+            return None;
         }
         let Client { background, warnings, .. } = &self.client;
-        let Ok(sender) = background.deferred.add(Box::new(self.clone()), warnings) else {
-            return false;
-        };
+        let (waiter, done) = oneshot::channel();
+        let sender = background.deferred.add(Box::new(self.clone()), waiter, warnings).ok()?;
         if let Some(sender) = sender {
             background.spawn(sender.run());
         }
-        true
+        Some(done)
+    }
+
+    /// Logs a cleanup that has failed for good, as with a revoked API key.
+    fn warn_if_rejected(&self, outcome: &Result<(), ClientError>) {
+        if let Err(error) = outcome
+            && !matches!(error, ClientError::Unavailable(_))
+        {
+            self.client.warnings.emit(&format!(
+                "a failed acquire was not cleaned up ({error}); any lease of it will expire"
+            ));
+        }
     }
 
     async fn give_up_or_defer(&self, pending: &Pending) -> Result<(), ClientError> {

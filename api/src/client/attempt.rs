@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 use super::batch::Item;
 use super::error::Unavailable;
 use super::nodes::subject_of;
+use super::overload::Overload;
 use super::tls::{is_certificate_error, reason};
 use super::{Client, ClientError};
 use crate::error::{ErrorCode, Problem};
@@ -42,6 +43,8 @@ pub(super) struct Request<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TimeShare {
     Half,
+    /// Replaces `Half` at a node where another attempt would only add load.
+    All,
     /// For extends, where a failure of all attempts loses the lease.
     Third,
     /// A fixed timeout, for cluster operations that only one node can perform.
@@ -72,6 +75,11 @@ impl<'a> Request<'a> {
             item: None,
             create_only: false,
         })
+    }
+
+    /// Returns true for a request about existing leases, such as an extend or a release.
+    fn is_for_lease(&self) -> bool {
+        self.path.starts_with("/v1/leases/") || self.path == "/v1/release:batch"
     }
 }
 
@@ -207,7 +215,7 @@ impl Drop for HangDetector<'_> {
     fn drop(&mut self) {
         if !self.is_over && Instant::now() >= self.hung_at {
             self.client.nodes.silent(self.url);
-            self.client.nodes.record_late(self.url);
+            self.client.nodes.overload(self.url, Overload::record_late);
             self.client.reset_connections(self.url);
         }
     }
@@ -235,7 +243,7 @@ impl Client {
         match &outcome {
             Ok(response) => self.warnings.emit_from(&response.body),
             Err(AttemptError { cause: Cause::TimedOut, .. }) => {
-                self.nodes.record_late(url);
+                self.nodes.overload(url, Overload::record_late);
                 self.reset_connections(url);
             }
             Err(AttemptError { cause: Cause::Disconnected, .. }) => self.reset_connections(url),
@@ -246,7 +254,7 @@ impl Client {
 
     /// Closes the idle connections after a failure, unless the node is only slow.
     fn reset_connections(&self, url: &str) {
-        if !self.nodes.is_slow(url) {
+        if !self.nodes.overload(url, |node, now| node.is_slow(now)) {
             self.connector.reset();
         }
     }
@@ -276,7 +284,12 @@ impl Client {
             failure(cause, ClientError::Unavailable(why))
         };
 
-        let response = self.send(|http| build(http, call, url, timeout)).await.map_err(lost)?;
+        let is_reserved = call.is_for_lease() && self.nodes.is_overloaded(url);
+        let response = self.send(|shared| {
+            let reserved = is_reserved.then(|| self.connector.reserved()).flatten();
+            build(reserved.as_ref().unwrap_or(shared), call, url, timeout)
+        });
+        let response = response.await.map_err(lost)?;
         let text_of = |name| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
         let (leader, ratelimit) = (text_of(header::LEADER), text_of(header::RATE_LIMIT));
         let status = response.status();
@@ -286,6 +299,7 @@ impl Client {
         // A gateway's error is no sign of the node behind it.
         if !matches!(outcome, Err(AttemptError { cause: Cause::Gateway, .. })) {
             self.nodes.mark_up(url, sent);
+            self.nodes.overload(url, Overload::record_response);
         }
         if let (Some(leader), Some(subject)) = (leader, &call.subject)
             && !self.nodes.is_outdated(sent)

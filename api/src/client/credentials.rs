@@ -86,6 +86,7 @@ pub(super) struct Connector {
     pub ca_file: Option<PathBuf>,
     pub connect_timeout: Duration,
     current: Mutex<(Trust, reqwest::Client)>,
+    reserved: Mutex<Option<reqwest::Client>>,
     last_reset: Mutex<Option<Instant>>,
 }
 
@@ -100,12 +101,23 @@ impl Connector {
             ca_file,
             connect_timeout,
             current: Mutex::new((trust, http)),
+            reserved: Mutex::default(),
             last_reset: Mutex::default(),
         })
     }
 
     pub fn get(&self) -> (Trust, reqwest::Client) {
         lock(&self.current).clone()
+    }
+
+    /// Returns the pool for extends and releases at an overloaded node. Acquires take all connections
+    /// of the other pool there, and close each one on which they time out.
+    pub fn reserved(&self) -> Option<reqwest::Client> {
+        let (current, mut reserved) = (lock(&self.current), lock(&self.reserved));
+        if reserved.is_none() {
+            *reserved = current.0.http_client(self.connect_timeout).ok();
+        }
+        reserved.clone()
     }
 
     /// Closes the idle connections after one has failed. A gateway may have dropped all of them while
@@ -119,6 +131,7 @@ impl Connector {
         let mut current = lock(&self.current);
         if let Ok(http) = current.0.http_client(self.connect_timeout) {
             current.1 = http;
+            *lock(&self.reserved) = None;
         }
     }
 
@@ -130,6 +143,7 @@ impl Connector {
         if current.0 != trust {
             let Ok(http) = trust.http_client(self.connect_timeout) else { return false };
             *current = (trust, http);
+            *lock(&self.reserved) = None;
         }
         true
     }

@@ -10,15 +10,16 @@
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
+use std::pin::pin;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, join, join_all};
+use tokio::sync::{oneshot, watch};
 
 use super::warnings::Warnings;
-use crate::caps::BATCH_ITEMS_MAX;
 
 const DEFERRED_MAX: usize = 100_000;
 const BATCH_MAX: usize = 32;
@@ -38,6 +39,8 @@ pub(super) trait Cleanup: Debug + Send + Sync {
 struct Entry {
     cleanup: Box<dyn Cleanup>,
     until: Instant,
+    /// Closes when the cleanup has ended.
+    _waiter: oneshot::Sender<()>,
 }
 
 /// The deferred cleanups of a client and its clones.
@@ -46,7 +49,7 @@ pub(super) struct Deferred {
     /// The queue exists for as long as its [`Sender`] does.
     queue: Mutex<Option<VecDeque<Entry>>>,
     /// The number of live [`Hurry`] guards.
-    hurried: AtomicUsize,
+    hurried: watch::Sender<usize>,
 }
 
 /// Lifts the pacing until it is dropped, because the program is ending.
@@ -59,8 +62,9 @@ pub(super) struct Full;
 pub(super) struct Sender {
     deferred: Arc<Deferred>,
     warnings: Arc<Warnings>,
-    /// The number of cleanups that are being sent, or `None` once the queue has ended.
-    in_flight: Option<usize>,
+    /// The number of cleanups that are being sent.
+    in_flight: AtomicUsize,
+    has_ended: bool,
 }
 
 impl Deferred {
@@ -68,6 +72,7 @@ impl Deferred {
     pub fn add(
         self: &Arc<Self>,
         cleanup: Box<dyn Cleanup>,
+        waiter: oneshot::Sender<()>,
         warnings: &Arc<Warnings>,
     ) -> Result<Option<Sender>, Full> {
         let mut state = self.lock();
@@ -75,21 +80,26 @@ impl Deferred {
         if queue.len() >= DEFERRED_MAX {
             return Err(Full);
         }
-        queue.push_back(Entry { cleanup, until: Instant::now() + RETRY_FOR });
+        queue.push_back(Entry { cleanup, until: Instant::now() + RETRY_FOR, _waiter: waiter });
         Ok(is_new.then(|| Sender {
             deferred: Arc::clone(self),
             warnings: Arc::clone(warnings),
-            in_flight: Some(0),
+            in_flight: AtomicUsize::new(0),
+            has_ended: false,
         }))
     }
 
     pub fn hurry(&self) -> Hurry<'_> {
-        self.hurried.fetch_add(1, Relaxed);
+        self.hurried.send_modify(|count| *count += 1);
         Hurry(self)
     }
 
     fn is_hurried(&self) -> bool {
-        self.hurried.load(Relaxed) > 0
+        *self.hurried.borrow() > 0
+    }
+
+    async fn until_hurried(&self) {
+        let _ = self.hurried.subscribe().wait_for(|count| *count > 0).await;
     }
 
     /// Removes the oldest cleanups. If there are none, the queue ends.
@@ -97,8 +107,7 @@ impl Deferred {
         let mut state = self.lock();
         state.take_if(|queue| queue.is_empty());
         let queue = state.as_mut()?;
-        let count = if self.is_hurried() { BATCH_ITEMS_MAX } else { BATCH_MAX };
-        Some(queue.drain(..count.min(queue.len())).collect())
+        Some(queue.drain(..BATCH_MAX.min(queue.len())).collect())
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<VecDeque<Entry>>> {
@@ -109,18 +118,31 @@ impl Deferred {
 impl Sender {
     pub async fn run(mut self) {
         while let Some(batch) = self.deferred.next_batch() {
-            self.in_flight = Some(batch.len());
-            let pause = self.send(batch).await;
-            self.in_flight = Some(0);
-            tokio::time::sleep(pause).await;
+            let mut sending = pin!(self.send(batch));
+            let pause = tokio::select! {
+                biased;
+                () = self.deferred.until_hurried() => {
+                    let rest = self.deferred.lock().as_mut().map(std::mem::take).unwrap_or_default();
+                    let (first, second) = join(sending, self.send(rest.into())).await;
+                    first.max(second)
+                }
+                pause = &mut sending => pause,
+            };
+            // In a hurry, only a failure causes a pause.
+            tokio::select! {
+                () = tokio::time::sleep(pause) => {}
+                () = self.deferred.until_hurried(), if !self.deferred.is_hurried() => {}
+            }
         }
-        self.in_flight = None;
+        self.has_ended = true;
     }
 
     /// Sends one batch, and returns the pause before the next.
     async fn send(&self, batch: Vec<Entry>) -> Duration {
         let began = Instant::now();
+        self.in_flight.fetch_add(batch.len(), Relaxed);
         let results = join_all(batch.iter().map(|entry| entry.cleanup.send())).await;
+        self.in_flight.fetch_sub(batch.len(), Relaxed);
         let pause = if results.contains(&false) {
             PAUSE_MAX
         } else if !self.deferred.is_hurried()
@@ -151,15 +173,15 @@ impl Sender {
 
 impl Drop for Sender {
     fn drop(&mut self) {
-        if let Some(in_flight) = self.in_flight {
+        if !self.has_ended {
             let queue = self.deferred.lock().take().unwrap_or_default();
-            self.report_lost(in_flight + queue.len(), "the client has stopped");
+            self.report_lost(self.in_flight.load(Relaxed) + queue.len(), "the client has stopped");
         }
     }
 }
 
 impl Drop for Hurry<'_> {
     fn drop(&mut self) {
-        self.0.hurried.fetch_sub(1, Relaxed);
+        self.0.hurried.send_modify(|count| *count -= 1);
     }
 }

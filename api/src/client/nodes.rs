@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use super::overload::{Overload, SILENT_AFTER};
+use super::overload::Overload;
 
 /// Maximum number of cached leader hints. An eviction costs one forwarded request.
 const SUBJECTS_MAX: usize = 1_024;
@@ -167,28 +167,18 @@ impl Nodes {
         }
     }
 
-    pub fn record_late(&self, url: &str) {
-        if let Some((at, mut state)) = self.lock_for(url) {
-            state.overload.entry(at).or_default().record_late(Instant::now());
-        }
+    /// Reads or updates the recent attempts at a node.
+    pub fn overload<T: Default>(
+        &self,
+        url: &str,
+        access: impl FnOnce(&mut Overload, Instant) -> T,
+    ) -> T {
+        let Some((at, mut state)) = self.lock_for(url) else { return T::default() };
+        access(state.overload.entry(at).or_default(), Instant::now())
     }
 
     pub fn is_overloaded(&self, url: &str) -> bool {
-        self.lock_for(url).is_some_and(|(at, state)| state.is_overloaded(at))
-    }
-
-    /// Returns true if a node is overloaded and still responds, so its timeouts are no sign of dead
-    /// connections.
-    pub fn is_slow(&self, url: &str) -> bool {
-        self.lock_for(url).is_some_and(|(at, state)| {
-            state.is_overloaded(at)
-                && state.reached.get(&at).is_some_and(|reached| reached.elapsed() < SILENT_AFTER)
-        })
-    }
-
-    /// Returns true if a node is overloaded, and an attempt need not leave time for another node.
-    pub fn deserves_patience(&self, url: &str) -> bool {
-        if self.len() == 1 { self.is_overloaded(url) } else { self.is_slow(url) }
+        self.overload(url, |node, now| node.applies(now))
     }
 
     pub fn are_all_unreachable(&self) -> bool {
@@ -272,10 +262,6 @@ impl Nodes {
 }
 
 impl State {
-    fn is_overloaded(&self, at: usize) -> bool {
-        self.overload.get(&at).is_some_and(|overload| overload.applies(Instant::now()))
-    }
-
     fn reach(&mut self, at: usize) {
         self.reached.insert(at, Instant::now());
         self.unreachable.remove(&at);

@@ -4,9 +4,10 @@
 //! right for a node that hangs. For a node that is merely behind, it turns each call into many
 //! requests, which keep the node behind after the surge has ended.
 //!
-//! So a node is *overloaded* while [`LATE_MAX`] attempts at it were late within [`WINDOW`]. An
-//! attempt at such a node keeps waiting instead of being repeated, and cleanups are deferred.
-//! `sdk/conformance` has the cases.
+//! So a node is *overloaded* while [`LATE_MAX`] attempts at it were late within [`WINDOW`], and its
+//! cleanups are then deferred. An attempt keeps waiting instead of being repeated only if most
+//! acquires are late, which a score tracks. Otherwise a retry is likely to succeed, as behind a load
+//! balancer with one hung node. `sdk/conformance` has the cases.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -15,21 +16,56 @@ const LATE_MAX: usize = 10;
 const WINDOW: Duration = Duration::from_secs(10);
 /// An overloaded node that is silent for this long may as well hang, so attempts leave time for
 /// other nodes.
-pub(super) const SILENT_AFTER: Duration = Duration::from_secs(1);
+const SILENT_AFTER: Duration = Duration::from_secs(1);
+const SCORE_MAX: u8 = 40;
+const SCORE_PATIENT: u8 = 20;
+const LATE_ADDS: u8 = 2;
+const DECISION_SUBTRACTS: u8 = 3;
 
-/// The times of the last late attempts at one node.
+/// The recent attempts at one node.
 #[derive(Debug, Default)]
-pub(super) struct Overload(VecDeque<Instant>);
+pub(super) struct Overload {
+    /// The times of the last late attempts, newest first.
+    late: VecDeque<Instant>,
+    score: u8,
+    /// The time of the last response to anything but a probe.
+    responded: Option<Instant>,
+}
 
 impl Overload {
     /// Records an attempt that timed out, or would have if it had not been given more time.
     pub fn record_late(&mut self, now: Instant) {
-        self.0.push_front(now);
-        self.0.truncate(LATE_MAX);
+        if self.late.front().is_some_and(|last| now >= *last + WINDOW) {
+            self.score = 0;
+        }
+        self.score = (self.score + LATE_ADDS).min(SCORE_MAX);
+        self.late.push_front(now);
+        self.late.truncate(LATE_MAX);
+    }
+
+    /// Records an acquire that was decided in time.
+    pub fn record_decision(&mut self) {
+        self.score = self.score.saturating_sub(DECISION_SUBTRACTS);
+    }
+
+    pub fn record_response(&mut self, now: Instant) {
+        self.responded = Some(now);
     }
 
     pub fn applies(&self, now: Instant) -> bool {
-        self.0.get(LATE_MAX - 1).is_some_and(|oldest| now < *oldest + WINDOW)
+        self.late.get(LATE_MAX - 1).is_some_and(|oldest| now < *oldest + WINDOW)
+    }
+
+    /// Returns true if the node is overloaded and still responds, so its timeouts are no sign of
+    /// dead connections.
+    pub fn is_slow(&self, now: Instant) -> bool {
+        self.applies(now) && self.responded.is_some_and(|at| now < at + SILENT_AFTER)
+    }
+
+    /// Returns true if an attempt need not leave time for another one.
+    pub fn deserves_patience(&self, now: Instant, is_only_node: bool) -> bool {
+        self.score >= SCORE_PATIENT
+            && if is_only_node { self.applies(now) } else { self.is_slow(now) }
     }
 }
 
@@ -49,5 +85,18 @@ mod tests {
         assert!(!overload.applies(at(10)));
         overload.record_late(at(10));
         assert!(overload.applies(at(10)));
+    }
+
+    #[test]
+    fn the_score_is_bounded_and_ends_with_the_late_attempts() {
+        let (mut overload, now) = (Overload::default(), Instant::now());
+        (0..200).for_each(|_| overload.record_late(now));
+        for _ in 0..7 {
+            assert!(overload.deserves_patience(now, true));
+            overload.record_decision();
+        }
+        assert!(overload.applies(now) && !overload.deserves_patience(now, true));
+        overload.record_late(now + WINDOW);
+        assert_eq!(overload.score, 2);
     }
 }

@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use rand::RngExt;
-use reqwest::Method;
+use reqwest::{Method, StatusCode};
 
 use super::attempt::{AttemptError, AttemptResult, Cause, Request, Response, TimeShare};
 use super::error::Unavailable;
+use super::overload::Overload;
 use super::{Client, ClientError};
 use crate::error::ErrorCode;
 
@@ -71,6 +72,7 @@ pub(super) fn hold_after_disconnect(hold: Duration, elapsed: Duration) -> Durati
 fn try_timeout(share: TimeShare, hold: Duration, left: Duration) -> Duration {
     let part = match share {
         TimeShare::Half => left / 2,
+        TimeShare::All => left,
         TimeShare::Third => left / 3,
         TimeShare::OneNode => return ONE_NODE_MAX + hold,
     };
@@ -85,6 +87,12 @@ pub(super) fn required_delay(error: &ClientError) -> Duration {
         return Duration::from_millis(problem.retry_after_ms.unwrap_or_default());
     }
     Duration::ZERO
+}
+
+fn is_rejection_by_limit(failure: &AttemptError) -> bool {
+    failure.error.budget().is_some()
+        || failure.status == Some(StatusCode::TOO_MANY_REQUESTS)
+            && failure.error.is_end_of_acquire()
 }
 
 /// Exponential backoff with 50 % jitter.
@@ -151,11 +159,11 @@ impl Retries {
     }
 
     /// Returns the timeout of the next attempt.
-    pub fn timeout(&self, call: &Request<'_>) -> Duration {
+    fn timeout(&self, call: &Request<'_>, share: TimeShare) -> Duration {
         let further = if call.method == Method::POST { 0 } else { DEFINITION_ROUND_TRIPS };
         let hold = call.hold + self.round_trip * further;
         let left = self.until.saturating_duration_since(Instant::now());
-        let timeout = try_timeout(call.share, hold, left);
+        let timeout = try_timeout(share, hold, left);
         match self.failover {
             Some(failover) if self.tried.len() + 1 < failover.nodes => {
                 timeout.min(hold + failover.attempt + self.round_trip * REQUEST_ROUND_TRIPS)
@@ -236,25 +244,29 @@ impl Retries {
 }
 
 impl Client {
-    /// Makes one attempt. At an overloaded node it gets all of the time that is left. Extends and
-    /// long polls keep their shares, because a lease or a queue position depends on them.
+    /// Makes one attempt. At a node that deserves patience it gets all of the time that is left, but
+    /// a failover timeout still applies. Extends and long polls keep their shares, because a lease or
+    /// a queue position depends on them. `is_acquire` is false for a cleanup.
     pub(super) async fn next_attempt(
         &self,
         call: &Request<'_>,
         url: &str,
         retries: &Retries,
+        is_acquire: bool,
     ) -> AttemptResult {
-        let (now, mut timeout) = (Instant::now(), retries.timeout(call));
         let is_patient = call.share == TimeShare::Half
             && call.hold.is_zero()
-            && self.nodes.deserves_patience(url);
-        if is_patient {
-            timeout = timeout.max(retries.until.saturating_duration_since(now).min(TRY_MAX));
-        }
+            && self
+                .nodes
+                .overload(url, |node, now| node.deserves_patience(now, self.urls().len() == 1));
+        let timeout = retries.timeout(call, if is_patient { TimeShare::All } else { call.share });
+        let sent = Instant::now();
         let result = self.attempt(call, url, timeout).await;
         let has_response = result.as_ref().err().is_none_or(|failure| failure.status.is_some());
-        if is_patient && has_response && now.elapsed() > timeout / 2 {
-            self.nodes.record_late(url);
+        if is_patient && has_response && sent.elapsed() > timeout / 2 {
+            self.nodes.overload(url, Overload::record_late);
+        } else if is_acquire && result.as_ref().err().is_none_or(is_rejection_by_limit) {
+            self.nodes.overload(url, |node, _| node.record_decision());
         }
         result
     }
@@ -267,7 +279,7 @@ impl Client {
     ) -> Result<Response, ClientError> {
         loop {
             let url = self.nodes.first(call.subject.as_deref());
-            match self.next_attempt(call, &url, &retries).await {
+            match self.next_attempt(call, &url, &retries, false).await {
                 Ok(response) => return Ok(response),
                 Err(failure) => retries.wait_to_retry(self, call, &url, failure).await?,
             }
@@ -372,6 +384,8 @@ mod tests {
             (TimeShare::Half, 0, 300, 200),
             (TimeShare::Half, 0, 10, 50),
             (TimeShare::Half, 5_000, 60_000, 9_000),
+            (TimeShare::All, 0, 3_000, 3_000),
+            (TimeShare::All, 0, 10_000, 4_000),
             (TimeShare::Third, 0, 6_000, 2_000),
             (TimeShare::OneNode, 0, 2_000, 10_000),
             (TimeShare::OneNode, 20_000, 2_000, 30_000),
@@ -395,7 +409,7 @@ mod tests {
         {
             let call = Request::new::<()>(method, "/v1/x", "key", None, TimeShare::Half).unwrap();
             let mut retries = client.new_retries(Duration::ZERO);
-            assert_eq!(retries.timeout(&call), second * seconds);
+            assert_eq!(retries.timeout(&call, call.share), second * seconds);
             retries.tried.extend(client.urls().iter().cloned());
             assert!(retries.give_up_at() <= Instant::now() + second);
         }
