@@ -12,7 +12,8 @@ import {
   PollInterrupted,
   type RetryOptions,
 } from "./cluster.js";
-import { LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout } from "./errors.js";
+import type { Outcome } from "./deferred.js";
+import { AuthError, LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout } from "./errors.js";
 import { type LongPolls, PARK_MS, type Waiter } from "./polls.js";
 import { Release } from "./release.js";
 import type { Releases } from "./releases.js";
@@ -176,6 +177,7 @@ export class Acquisition {
     const view = this.#read(reply);
     const until = validUntil(reply);
     if (view.state !== "held" || until - now() <= (view.expires_in_ms ?? 0) * CONFIRM_BELOW) return undefined;
+    this.cluster.nodes.overload.recordTimely(reply.url);
     this.#recordServed();
     return { view, validUntil: until, rateLimit: reply.rateLimit };
   }
@@ -284,7 +286,16 @@ export class Acquisition {
     // The process may have been busy until after the deadline, and the node still needs time to respond.
     const until = Math.max(deadline, started + LAST_POLL_MS);
     try {
-      const options = { first, budgetMs, until, signal, hasFallback, onUncertain, onOverloaded };
+      const options = {
+        first,
+        budgetMs,
+        until,
+        signal,
+        hasFallback,
+        onUncertain,
+        onOverloaded,
+        isAcquire: true,
+      };
       const reply = await this.cluster.call(holdMs ? { ...this.#call, holdMs } : this.#call, options);
       this.#recordServed();
       return reply;
@@ -381,6 +392,7 @@ export class Acquisition {
   /** Releases, in the background, any lease or queue position that this acquire left behind. */
   abandon(): void {
     if (this.#lease === undefined && !this.#uncertain) return;
+    this.#call.failsFast = false;
     if (!(this.#isNodeOverloaded && this.#defer())) this.cluster.background(this.#release());
   }
 
@@ -405,25 +417,29 @@ export class Acquisition {
   async #release(): Promise<void> {
     try {
       const view = this.#lease ?? (await this.#find(this.#call));
-      await this.releases.send(this.#unused(view), Infinity, true);
+      // A key that the caller chose may be in use again by the time of a late retry.
+      const until = this.#hasGivenKey ? now() + this.cluster.settings.patienceMs : Infinity;
+      await this.releases.send(this.#unused(view), until, true);
     } catch (error) {
       if (error instanceof Unavailable) this.#defer();
+      else if (error instanceof AuthError) this.releases.deferred.warn([this], error.message);
       // After any other error there is nothing to release.
       else if (!(error instanceof RateQueueError)) throw error;
     }
   }
 
-  /** Resolves to false if no node responded. It makes one attempt, because retries would split the batch. */
-  async #releaseDeferred(): Promise<boolean> {
-    const { batch } = this.#call;
-    const call = { ...this.#call, failsFast: false, batch: batch && { ...batch, group: "deferred" } };
+  /** Makes one attempt, because retries would split the batch. */
+  async #releaseDeferred(): Promise<Outcome> {
+    const { batch, subject } = this.#call;
+    const call = { ...this.#call, batch: batch && { ...batch, group: `deferred ${subject}` } };
     try {
       const view = await this.#find(call, { budgetMs: ATTEMPT_MS.max, share: 1 });
       await this.releases.sendInBackground(this.#unused(view), Infinity, true);
-      return true;
     } catch (error) {
-      return !(error instanceof Unavailable);
+      if (error instanceof Unavailable) return "failed";
+      if (error instanceof AuthError) return "denied";
     }
+    return "done";
   }
 
   #unused(view: LeaseView): Release {

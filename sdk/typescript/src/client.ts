@@ -176,7 +176,7 @@ export class RateQueue implements AsyncDisposable {
     await Promise.allSettled(this.#pending.values());
     for (const holder of holders) if (holder.cluster === this.#cluster) holder.revoke();
     this.#releases.retries.tryLast();
-    this.#releases.deferred.isHurried = true;
+    this.#releases.deferred.close();
     // A release gets the time for which its caller would have waited, too.
     const extraMs = this.#cluster.settings.backgroundRelease ? BUDGET_MS : 0;
     await this.#cluster.close(CLOSE_MS + extraMs, this.#closed);

@@ -3,8 +3,8 @@
  *
  * A request keeps one idempotency key. After a connection failure, a 5xx or `too-many-requests` it
  * goes to the next node, with exponential backoff and jitter. Once one attempt may have taken
- * effect, the whole request may have. At an overloaded node, an attempt gets all of the time that is
- * left.
+ * effect, the whole request may have. At an overloaded node, an attempt may get all of the time that
+ * is left.
  *
  * An attempt costs the budget at most its timeout, and a backoff at most its delay. Any more time was
  * spent in this process, waiting for a socket or behind a busy event loop, and says nothing about the
@@ -13,7 +13,7 @@
 
 import { randomUUID } from "node:crypto";
 import { Batcher } from "./batch.js";
-import { messageOf, type RateQueueError, Unavailable } from "./errors.js";
+import { Blocked, messageOf, type RateQueueError, Unavailable } from "./errors.js";
 import { Nodes } from "./nodes.js";
 import { Outages } from "./outages.js";
 import { Probes } from "./probes.js";
@@ -50,6 +50,8 @@ export interface Attempt {
 }
 
 export interface RetryOptions {
+  /** True for a caller's acquire, but not for its cleanup. */
+  isAcquire?: boolean;
   /** The first attempt, if the caller has made it with `start`. */
   first?: Attempt | undefined;
   /** Time for all attempts, not counting the long poll. Default: the client's retry timeout. */
@@ -133,6 +135,7 @@ export class Cluster {
       const isLate =
         "failure" in reply ? reply.failure === "timeout" : isPatient && now() - reply.sentAt > timeoutMs / 2;
       if (isLate) this.nodes.overload.recordLate(url);
+      else if (options.isAcquire && isDecision(reply)) this.nodes.overload.recordTimely(url);
 
       let error: Unavailable;
       if ("failure" in reply) {
@@ -335,4 +338,12 @@ export function leaseCall(id: string, action: "extend" | "release", body: object
 /** A lease id is `GROUP.TEXT`. */
 export function leaseSubject(id: string): string {
   return `group ${id.slice(0, id.lastIndexOf("."))}`;
+}
+
+/** Returns true for a grant, a queue position or a rejection by a limit. */
+function isDecision(reply: Reply | NoReply): boolean {
+  if ("failure" in reply) return false;
+  if (reply.status < 300) return true;
+  const error = errorOf(reply);
+  return error.budget !== undefined || (error instanceof Blocked && error.code !== OVERLOADED);
 }

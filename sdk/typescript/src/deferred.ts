@@ -3,8 +3,9 @@
  *
  * Such a cleanup repeats an acquire, and releases its lease. It costs the node as much as a call, and
  * a surge leaves thousands of them. None may be skipped, because a grant whose response was lost keeps
- * its slot and is billed. So one task sends them in small batches, and leaves most of an overloaded
- * node's time to other requests.
+ * its slot and is billed. So they are sent in small batches, which leave most of an overloaded node's
+ * time to other requests. Each subject has its own batches, because its Raft group may be the only one
+ * that is stalled.
  *
  * The oldest go first, because the server evicts a key 60 s after its lease has ended. A later cleanup
  * is harmless: it creates a lease and releases it as unused.
@@ -15,84 +16,146 @@ import { now, sleep } from "./time.js";
 import { IS_WORKERD } from "./workerd.js";
 
 const DEFERRED_MAX = 100_000;
-const BATCH_MAX = { paced: 32, hurried: 256 };
+/** The size of a paced batch. Subjects that are served at the same time share it. */
+const BATCH_MAX = 32;
+const TURNS_MAX = 8;
 /** The pause after a batch to an overloaded node, as a multiple of the time that the batch took. */
 const PAUSE_FACTOR = 3;
 const PAUSE_MS_MAX = 1000;
+/** Failed batches of several subjects are repeated together. Otherwise a socket would always prevent the exit. */
+const CYCLE_MS = 5000;
 const RETRY_MS = 600_000;
+
+/** A cleanup has failed if no node responded. */
+export type Outcome = "done" | "failed" | "denied";
 
 export interface Cleanup {
   /** The resource or the pool, for messages. */
   name: string;
   subject: string;
-  /** Resolves to false if no node responded. Cleanups that start together share their requests. */
-  send(): Promise<boolean>;
+  /** Cleanups of a subject that start together share their requests. */
+  send(): Promise<Outcome>;
 }
 
-type Entry = Cleanup & { until: number };
+type Entry = Cleanup & { until: number; wasHurried: boolean };
 
 /** The queues of all clients that are not empty. */
 const running = new Set<DeferredCleanups>();
+
+function hurryAll(): void {
+  for (const each of running) each.hurry();
+}
 
 function giveUpAll(): void {
   for (const each of running) each.giveUp("the process is exiting");
 }
 
 export class DeferredCleanups {
-  /** Cleanups stay here while they are in flight. */
-  readonly #queue = new Set<Entry>();
-  /** Lifts the pacing, because the client is closing. */
-  isHurried = false;
+  /** The cleanups that wait or are in flight. */
+  readonly #all = new Set<Entry>();
+  /** The waiting cleanups by subject, in the order of the subjects' turns. No queue is empty. */
+  readonly #queues = new Map<string, Set<Entry>>();
+  /** The subjects with a paced batch in flight, or in the pause after it. */
+  readonly #turns = new Set<string>();
+  #isClosing = false;
 
   constructor(private readonly cluster: Cluster) {}
 
   /** Queues a cleanup. Returns false if the queue is full, or if no task can outlive its request. */
   add(cleanup: Cleanup): boolean {
-    if (IS_WORKERD || this.#queue.size >= DEFERRED_MAX) return false;
-    this.#queue.add({ ...cleanup, until: now() + RETRY_MS });
-    if (!running.has(this)) this.cluster.background(this.#run());
+    if (IS_WORKERD || this.#all.size >= DEFERRED_MAX) return false;
+    const entry = { ...cleanup, until: now() + RETRY_MS, wasHurried: false };
+    if (running.size === 0) process.on("beforeExit", hurryAll).on("exit", giveUpAll);
+    running.add(this);
+    this.#all.add(entry);
+    this.#put(entry);
+    if (this.#isClosing) this.hurry();
+    else this.#beginTurns(0);
     return true;
   }
 
-  giveUp(cause: string, entries = [...this.#queue]): void {
-    const [first] = entries;
-    if (!first) return;
-    for (const entry of entries) this.#queue.delete(entry);
-    const lost = `${entries.length} failed acquires, such as one of ${first.name}, were not cleaned up`;
-    this.cluster.warn(`${lost}; any lease of theirs will expire: ${cause}`);
-  }
-
-  async #run(): Promise<void> {
-    if (running.size === 0) process.on("exit", giveUpAll);
-    running.add(this);
-    try {
-      while (this.#queue.size > 0) await this.#sendBatch();
-    } finally {
-      running.delete(this);
-      if (running.size === 0) process.off("exit", giveUpAll);
+  /** Sends all waiting cleanups now, but each only once, so that the process can exit. The batcher bounds the requests. */
+  hurry(): void {
+    for (const [subject, queue] of [...this.#queues]) {
+      const batch = [...queue].filter(({ wasHurried }) => !wasHurried);
+      if (batch.length === 0) continue;
+      for (const entry of batch) entry.wasHurried = true;
+      this.cluster.background(this.#send(subject, batch).then(() => this.#beginTurns(PAUSE_MS_MAX)));
     }
   }
 
-  /** Sends the oldest cleanups, and pauses. The process may exit only after a batch has failed. */
-  async #sendBatch(): Promise<void> {
+  close(): void {
+    this.#isClosing = true;
+    for (const entry of this.#all) entry.wasHurried = false;
+    this.hurry();
+  }
+
+  giveUp(cause: string): void {
+    this.warn([...this.#all], cause);
+    this.#queues.clear();
+    this.#remove([...this.#all]);
+  }
+
+  warn(lost: { name: string }[], cause: string): void {
+    if (!lost[0]) return;
+    const count = `${lost.length} failed acquires, such as one of ${lost[0].name}, were not cleaned up`;
+    this.cluster.warn(`${count}; any lease of theirs will expire: ${cause}`);
+  }
+
+  #put(entry: Entry): void {
+    this.#queues.set(entry.subject, (this.#queues.get(entry.subject) ?? new Set<Entry>()).add(entry));
+  }
+
+  #remove(entries: Entry[]): void {
+    for (const entry of entries) this.#all.delete(entry);
+    if (this.#all.size === 0) running.delete(this);
+    if (running.size === 0) process.off("beforeExit", hurryAll).off("exit", giveUpAll);
+  }
+
+  #beginTurns(delayMs: number): void {
+    for (const subject of this.#queues.keys()) {
+      if (this.#turns.size >= TURNS_MAX) return;
+      // Only the closing of the client rejects a turn.
+      if (!this.#turns.has(subject)) this.#turn(subject, delayMs).catch(() => {});
+    }
+  }
+
+  /** Sends the oldest cleanups of a subject, and pauses. Neither closing nor exiting waits for a pause. */
+  async #turn(subject: string, delayMs: number): Promise<void> {
     const { nodes, closed } = this.cluster;
+    this.#turns.add(subject);
+    await sleep(delayMs, closed, true);
     const [began, batch] = [now(), [] as Entry[]];
-    const count = this.isHurried ? BATCH_MAX.hurried : BATCH_MAX.paced;
-    for (const entry of this.#queue) if (batch.push(entry) === count) break;
-    const results = await Promise.all(batch.map((entry) => entry.send()));
-    closed.throwIfAborted();
-
-    const failed = batch.filter((_, index) => !results[index]);
-    for (const entry of batch) this.#queue.delete(entry);
-    // They move to the end, so that those of a lost region block no others.
-    for (const entry of failed) this.#queue.add(entry);
-    const overdue = failed.filter(({ until }) => now() >= until);
-    this.giveUp(`no node has responded for ${RETRY_MS / 1000} s`, overdue);
-
-    const isOverloaded = batch.some(({ subject }) => nodes.overload.applies(nodes.first(subject)));
-    if (failed.length > 0) await sleep(PAUSE_MS_MAX, closed, true);
-    else if (this.#queue.size > 0 && isOverloaded && !this.isHurried) {
-      await sleep(Math.min(PAUSE_FACTOR * (now() - began), PAUSE_MS_MAX), closed);
+    const count = Math.floor(BATCH_MAX / this.#turns.size);
+    for (const entry of this.#queues.get(subject) ?? []) if (batch.push(entry) === count) break;
+    const sending = this.#send(subject, batch);
+    this.cluster.background(sending);
+    if (!(await sending)) {
+      const isAlone = running.size === 1 && this.#turns.size === 1;
+      await sleep(isAlone ? PAUSE_MS_MAX : CYCLE_MS - (now() % CYCLE_MS), closed, true);
+    } else if (this.#queues.size > 0 && nodes.overload.applies(nodes.first(subject))) {
+      await sleep(Math.min(PAUSE_FACTOR * (now() - began), PAUSE_MS_MAX), closed, true);
     }
+    this.#turns.delete(subject);
+    this.#beginTurns(0);
+  }
+
+  /** Resolves to false if a cleanup has failed. It then moves to the end of its queue. */
+  async #send(subject: string, batch: Entry[]): Promise<boolean> {
+    const queue = this.#queues.get(subject);
+    for (const entry of batch) queue?.delete(entry);
+    this.#queues.delete(subject);
+    if (queue?.size) this.#queues.set(subject, queue);
+
+    const outcomes = await Promise.all(batch.map((entry) => entry.send()));
+    this.cluster.closed.throwIfAborted();
+    const having = (outcome: Outcome) => batch.filter((_, index) => outcomes[index] === outcome);
+    const [failed, denied, ended] = [having("failed"), having("denied"), now()];
+    const overdue = failed.filter(({ until }) => ended >= until);
+    for (const entry of failed) if (ended < entry.until) this.#put(entry);
+    this.warn(denied, "the API key was denied");
+    this.warn(overdue, `no node has responded for ${RETRY_MS / 1000} s`);
+    this.#remove([...having("done"), ...denied, ...overdue]);
+    return failed.length === 0;
   }
 }

@@ -24,6 +24,8 @@ export class Nodes {
   readonly #leaders = new Recent<string>();
   readonly #suspects = new Map<string, { failedAt: number; probeAt: number }>();
   readonly #reachedAt = new Map<string, number>();
+  /** Unlike `#reachedAt`, this leaves out health checks, which a node that hangs may still pass. */
+  readonly #respondedAt = new Map<string, number>();
   readonly #unreachableAt = new Map<string, number>();
   #checkAt = -Infinity;
   #default: string;
@@ -49,16 +51,18 @@ export class Nodes {
   /** Records a response. Only a request that was sent after the node's last failure shows a recovery. */
   responded(url: string, sentAt: number): void {
     this.reachable(url);
+    this.#respondedAt.set(url, now());
     if (sentAt >= (this.#suspects.get(url)?.failedAt ?? Infinity)) this.#suspects.delete(url);
   }
 
   /** Returns true if a node is overloaded and still responds, so its timeouts are no sign of dead sockets. */
   isSlow(url: string): boolean {
-    return this.overload.applies(url) && now() < (this.#reachedAt.get(url) ?? -Infinity) + SILENT_MS;
+    return this.overload.applies(url) && now() < (this.#respondedAt.get(url) ?? -Infinity) + SILENT_MS;
   }
 
-  /** Returns true if a node is overloaded, and an attempt need not leave time for another node. */
+  /** Returns true if a node is overloaded, and an attempt need not leave time for another. */
   deservesPatience(url: string): boolean {
+    if (!this.overload.isMostlyLate(url)) return false;
     return this.urls.length === 1 ? this.overload.applies(url) : this.isSlow(url);
   }
 

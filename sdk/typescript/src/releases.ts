@@ -79,8 +79,10 @@ export class Releases {
     if (isDone) return;
     // A waiter may have been granted, and charged, since its last poll.
     const mayHaveBill = hasBill(release.view) || release.view.state !== "held";
+    const leftMs = Math.min(validUntil - began, BILL_MS);
     if (mayHaveBill) this.retries.add(release, began + BILL_MS);
-    else if (usefulMs > budgetMs) this.retries.add(release, began + usefulMs);
+    else if (Math.max(usefulMs, leftMs) > budgetMs)
+      this.retries.add(release, began + Math.max(usefulMs, leftMs));
     else release.giveUp();
   }
 

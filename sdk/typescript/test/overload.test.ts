@@ -1,14 +1,17 @@
 /** Runs `sdk/conformance/overload.json` against scripted nodes, and ends a client with deferred cleanups. */
 
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { text } from "node:stream/consumers";
 import { describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
 import { type RateQueue, Unavailable } from "../src/index.js";
+import { Nodes as Routing } from "../src/nodes.js";
 import { conformance, connect, serve, until } from "./harness.js";
 
-type Mode = "hang" | number;
-type Item = { key?: string; id?: string; items?: Item[] };
+type Mode = "hang" | "deny" | number;
+type Item = { key?: string; id?: string; resource?: string; items?: Item[] };
 
 interface Case {
   name: string;
@@ -26,6 +29,8 @@ class Nodes {
   /** The lease id of each acquire received, in order. */
   readonly acquired: string[] = [];
   readonly released = new Set<string>();
+  /** A request hangs if it has an acquire of this resource. */
+  stalled = "none";
 
   get areAllReleased(): boolean {
     return this.acquired.every((id) => this.released.has(id));
@@ -34,10 +39,13 @@ class Nodes {
   listen(t: TestContext, node: number): Promise<string> {
     return serve(t, async (request, response) => {
       const body: Item = JSON.parse((await text(request).catch(() => "")) || "{}");
-      const [mode, path] = [this.modes[node] ?? 0, request.url ?? ""];
+      const path = request.url ?? "";
+      const names = [...path.split("/"), ...(body.items ?? []).map(({ resource }) => resource)];
+      const mode = names.includes(this.stalled) ? "hang" : (this.modes[node] ?? 0);
       const single = { key: `${request.headers["idempotency-key"]}`, id: path.split("/")[3] ?? "" };
       const items = (body.items ?? [single]).map((item) => this.#receive(path, item, mode));
       if (mode === "hang") return;
+      if (mode === "deny") return void response.writeHead(403).end('{"code":"forbidden","message":"no"}');
       if (path.includes("/acquire")) await sleep(mode);
       response.end(JSON.stringify(body.items ? { items } : items[0]));
     });
@@ -48,7 +56,7 @@ class Nodes {
       this.acquired.push(`g.${key}`);
       return { status: 200, id: `g.${key}`, resource: "r", state: "held", expires_in_ms: 600_000 };
     }
-    if (mode !== "hang") this.released.add(id);
+    if (mode !== "hang" && path.includes("/release")) this.released.add(id);
     return { status: 200, id, state: "released" };
   }
 }
@@ -61,6 +69,18 @@ async function calls(rq: RateQueue, count: number): Promise<string[]> {
     return acquired.catch((error) => (error instanceof Unavailable ? "unavailable" : `${error}`));
   });
   return [...new Set(await Promise.all(outcomes))];
+}
+
+/** Cancels overdue acquires, which makes the node overloaded and defers their cleanups. */
+async function abort(rq: RateQueue, nodes: Nodes, resources: string[], next: Mode): Promise<void> {
+  nodes.modes = ["hang"];
+  const controller = new AbortController();
+  const acquires = resources.map((name) => rq.acquire(name, { signal: controller.signal }));
+  await until(() => new Set(nodes.acquired).size === resources.length);
+  await sleep(600);
+  nodes.modes = [next];
+  controller.abort();
+  await Promise.allSettled(acquires);
 }
 
 async function play(t: TestContext, { phases, ...rest }: Case): Promise<void> {
@@ -98,4 +118,67 @@ describe("an overloaded node", { concurrency: true }, () => {
     nodes.modes = [];
     assert.equal(await rq.acquire("r", (lease) => lease.degraded), false);
   });
+});
+
+describe("deferred cleanups", { concurrency: true }, () => {
+  test("a stalled resource blocks no cleanup of another", async (t) => {
+    const nodes = new Nodes();
+    const { rq } = connect(t, await nodes.listen(t, 0));
+    nodes.stalled = "far";
+    await abort(rq, nodes, Array(12).fill(["far", "r"]).flat(), 0);
+    await until(() => nodes.released.size === 12);
+  });
+
+  test("closing sends all of them without waiting for a response", async (t) => {
+    const nodes = new Nodes();
+    nodes.modes = ["hang"];
+    const { rq } = connect(t, await nodes.listen(t, 0), { retryTimeoutMs: 1000 });
+    await Promise.allSettled(Array.from({ length: 200 }, () => rq.acquire("r", { timeoutMs: 0 })));
+    const before = nodes.acquired.length;
+    await rq.close();
+    // One paced batch may have been in flight already.
+    await until(() => new Set(nodes.acquired.slice(before)).size >= 200 - 32);
+  });
+
+  test("a script tries all of them before it exits, although none gets a response", async (t) => {
+    const nodes = new Nodes();
+    nodes.modes = ["hang"];
+    const script = `
+      import { RateQueue } from ${JSON.stringify(new URL("../src/index.js", import.meta.url).href)};
+      const rq = new RateQueue({ retryTimeoutMs: 600_000 });
+      const signal = AbortSignal.timeout(3000);
+      await Promise.allSettled(Array.from({ length: 100 }, () => rq.acquire("r", { signal })));`;
+    const env = { RATEQUEUE_URL: await nodes.listen(t, 0) };
+    const command = ["--input-type=module", "--eval", script];
+    const { stderr } = await promisify(execFile)(process.execPath, command, { env, timeout: 60_000 });
+    assert.match(stderr, /100 failed acquires/);
+    const untried = nodes.acquired.filter(
+      (id) => nodes.acquired.indexOf(id) === nodes.acquired.lastIndexOf(id),
+    );
+    assert.equal(untried.length, 0);
+  });
+
+  test("those that are denied are logged", async (t) => {
+    const nodes = new Nodes();
+    const { rq, warnings } = connect(t, await nodes.listen(t, 0));
+    await abort(rq, nodes, Array(20).fill("r"), "deny");
+    await until(() => /were not cleaned up.*denied/.test(warnings.join()));
+  });
+});
+
+test("a health check does not make attempts patient", () => {
+  const routing = new Routing(["a", "b"]);
+  for (let count = 0; count < 10; count++) routing.overload.recordLate("a");
+  routing.reachable("a");
+  assert.equal(routing.deservesPatience("a"), false);
+});
+
+test("a release outlasts the retry timeout", async (t) => {
+  const nodes = new Nodes();
+  const { rq } = connect(t, await nodes.listen(t, 0), { retryTimeoutMs: 2000 });
+  const lease = await rq.acquire("r");
+  nodes.modes = ["hang"];
+  await lease.release();
+  nodes.modes = [];
+  await until(() => nodes.areAllReleased);
 });
