@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Callable
 
@@ -21,9 +22,11 @@ from test_rules import requests
 from waiting import eventually
 
 import ratequeue
-from ratequeue._core import overload
+from ratequeue._core import deferred, overload, wire
 from ratequeue._core.effects import Send
+from ratequeue._core.flows import Attempt
 from ratequeue._core.wire import NoResponse
+from ratequeue._runtime.loops import AsyncioRunner
 from ratequeue._runtime.threads import ThreadRunner
 from ratequeue.aio import AsyncClient
 
@@ -40,6 +43,8 @@ class Nodes:
         self.acquired: list[str] = []
         """The lease id of each acquire received, in order."""
         self.released: set[str] = set()
+        self.stalled: set[str] = set()
+        """A request hangs if it has an acquire of one of these resources."""
         self._listeners = [socket.create_server(("127.0.0.1", 0), backlog=256) for _ in range(count)]
         self.urls = [f"http://127.0.0.1:{listener.getsockname()[1]}" for listener in self._listeners]
         for node in range(count):
@@ -59,7 +64,8 @@ class Nodes:
     def _serve(self, node: int, connection: socket.socket) -> None:
         with connection, connection.makefile("rb") as stream, contextlib.suppress(OSError):
             for path, key, body in requests(stream):
-                mode = self.modes[node]
+                names = {item.get("resource") for item in body.get("items", [])} | set(path.split("/"))
+                mode = "hang" if names & self.stalled else self.modes[node]
                 items = [self._receive(path, key, item, mode) for item in body.get("items", [body])]
                 if mode != "hang":
                     time.sleep(mode / 1000 if "/acquire" in path else 0)
@@ -235,3 +241,97 @@ def test_an_acquire_that_the_fallback_cannot_grant_tries_the_nodes_in_an_outage_
     played.core.nodes.unreachable("http://a", played.now, played.now)
     played.play = lambda send: answer(send, HELD)
     assert not played.open().degraded
+
+
+def overloaded(core: Any) -> Any:
+    for url in core.nodes.urls * overload.LATE_MAX:
+        core.nodes.overload.record_late(url, core.clock())
+    return core
+
+
+def abandon(core: Any, resource: str = "r") -> Any:
+    """Returns the flow that cleans up an acquire without a response."""
+    request = wire.acquire_request(resource, 1, 0, 5, None, None, None, None)
+    return core.abandon(request, Attempt(sent=True, outcome_unknown=True), 1.0)
+
+
+def defer(client: Any, resources: list[str]) -> None:
+    """Queues cleanups, and starts no flow for them."""
+    for resource in resources:
+        list(abandon(overloaded(client._core), resource))
+
+
+def test_a_health_check_does_not_make_attempts_patient() -> None:
+    core = overloaded(ratequeue.Client(["http://127.0.0.1:1", "http://127.0.0.1:2"])._core)
+    nodes, now = core.nodes, core.clock()
+    nodes.reachable(nodes.urls[0], now)
+    assert not nodes.deserves_patience(nodes.urls[0], now)
+    nodes.responded(nodes.urls[0], now, now)
+    assert nodes.deserves_patience(nodes.urls[0], now)
+
+
+def test_a_stalled_resource_blocks_no_cleanup_of_another() -> None:
+    with contextlib.closing(Nodes(1)) as nodes, ratequeue.Client(nodes.urls, retry_timeout=1) as client:
+        nodes.stalled = {"far"}
+        defer(client, ["far", "r"] * 5)
+        client._runners.current().run(abandon(client._core, "far"))
+        client._runners.current().run(abandon(client._core))
+        eventually("all of r are released", lambda: len(nodes.released) == 6)
+        nodes.stalled = set()
+
+
+def test_closing_sends_the_batches_concurrently() -> None:
+    with contextlib.closing(Nodes(1)) as nodes:
+        nodes.modes = ["hang"]
+        with ratequeue.Client(nodes.urls, retry_timeout=6) as client:
+            defer(client, ["r"] * 600)
+        eventually("all are in flight", lambda: len(set(nodes.acquired)) == 600)
+        nodes.modes = [0]
+        eventually("all are released", lambda: len(nodes.released) == 600)
+
+
+def test_a_closed_client_retries_its_cleanups_for_the_retry_timeout(caplog: pytest.LogCaptureFixture) -> None:
+    with contextlib.closing(Nodes(1)) as nodes:
+        nodes.modes = ["hang"]
+        with ratequeue.Client(nodes.urls, retry_timeout=0.3) as client, pytest.raises(ratequeue.Unavailable):
+            client.try_acquire("r").open()
+        eventually("the cleanup ends", lambda: "were not cleaned up" in caplog.text)
+        eventually("its thread ends", lambda: not client._runners.current()._threads)
+
+
+@pytest.mark.parametrize("kind", [ThreadRunner, AsyncioRunner])
+def test_an_ending_runner_sends_the_cleanups_that_have_no_flow(kind: Any) -> None:
+    async def current() -> Any:
+        return await client._runners.current() if kind is AsyncioRunner else ThreadRunner(client._core)
+
+    with contextlib.closing(Nodes(1)) as nodes:
+        client = AsyncClient(nodes.urls)
+        runner = asyncio.run(current())
+        defer(client, ["r"] * 3)
+        runner.clean_up(time.monotonic() + DEADLINE)
+        if kind is ThreadRunner:
+            runner.close()
+        eventually("all are released", lambda: len(nodes.released) == 3)
+
+
+@pytest.mark.parametrize("count", [1, deferred.BATCH_MAX])
+def test_denied_cleanups_are_logged_and_none_fails_unsent(count: int, caplog: pytest.LogCaptureFixture) -> None:
+    def deny(send: Send) -> Any:
+        assert not send.request.fails_fast
+        return replace(answer(send, {"code": "forbidden", "message": "no"}), status=403)
+
+    played = Played(deny)
+    for _ in range(count):
+        played.run(abandon(overloaded(played.core) if count > 1 else played.core))
+    played.run(played.core.send_deferred())
+    assert f"{count} failed acquires, such as one of r, were not cleaned up" in caplog.text
+
+
+def test_a_release_outlasts_the_retry_timeout(caplog: pytest.LogCaptureFixture) -> None:
+    with contextlib.closing(Nodes(1)) as nodes, ratequeue.Client(nodes.urls) as client:
+        with client.acquire("r"):
+            client._core.settings = replace(client._core.settings, retry_timeout=0.3)
+            nodes.modes = ["hang"]
+        assert "could not be released" in caplog.text
+        nodes.modes = [0]
+        eventually("the lease is released", lambda: nodes.released)

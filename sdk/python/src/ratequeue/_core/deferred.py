@@ -1,8 +1,9 @@
 """Cleanups by key that wait for an overloaded or unavailable node (see :mod:`.overload`).
 
 Such a cleanup repeats an acquire, and releases its lease. It costs the node as much as a call, and a surge leaves thousands of
-them. None may be skipped, because a grant whose response was lost keeps its slot and is billed. So one flow sends them in small
-batches, and leaves most of an overloaded node's time to other requests.
+them. None may be skipped, because a grant whose response was lost keeps its slot and is billed. So they are sent in small
+batches, which leave most of an overloaded node's time to other requests. Each subject has its own batches and its own flow,
+because its Raft group may be the only one that is stalled.
 
 The oldest go first, because the server evicts a key 60 s after its lease has ended. A later cleanup is harmless: it creates a
 lease and releases it as unused.
@@ -12,6 +13,8 @@ from __future__ import annotations
 
 import threading
 from collections import deque
+from collections.abc import Sequence
+from itertools import islice
 from typing import Callable, NamedTuple
 
 from .effects import Flow, Sleep
@@ -20,93 +23,156 @@ from .wire import BATCH_BYTES_MAX, BATCH_ITEMS_MAX, AcquireRequest
 
 DEFERRED_MAX = 100_000
 BATCH_MAX = 32
+"""The size of a paced batch. Subjects that are served at the same time share it."""
+FLOWS_MAX, FLOWS_MAX_HURRIED = 8, 64
+BATCH_FOR = 8.0
+"""Seconds for which a batch is retried, before the next has its turn."""
 PAUSE_FACTOR = 3
 """The pause after a batch to an overloaded node, as a multiple of the time that the batch took."""
 PAUSE_MAX = 1.0
+PAUSE_STEP = 0.1
+"""Seconds after which a pause notices a hurry."""
 RETRY_FOR = 600.0
 
-CleanUp = Callable[[list[AcquireRequest]], Flow[list[AcquireRequest]]]
-"""Abandons acquires, and returns those for which no node responded."""
+CleanUp = Callable[[list[AcquireRequest], float], Flow[list[AcquireRequest]]]
+"""Abandons acquires of one subject within some seconds, and returns those for which no node responded."""
 
 
 class _Entry(NamedTuple):
     request: AcquireRequest
-    until: float
+    since: float
 
 
 class DeferredCleanups:
     """The deferred cleanups of one client. Thread-safe."""
 
-    def __init__(self, clock: Callable[[], float]) -> None:
+    def __init__(self, clock: Callable[[], float], retry_timeout: float) -> None:
         self._clock = clock
+        self._retry_timeout = retry_timeout
         self._lock = threading.RLock()
-        self._queue: deque[_Entry] = deque()
-        self._batch: list[_Entry] = []
-        self._hurry_until = float("-inf")
-        self.is_running = False
+        self._queues: dict[str, deque[_Entry]] = {}
+        """The waiting cleanups by subject, in the order of the subjects' turns. No queue is empty."""
+        self._waiting = 0
+        self._turns: dict[object, tuple[str, list[_Entry]]] = {}
+        """The subject and the batch of each flow. The batch is empty during a pause."""
+        self._hurry_until = self._closed_at = self._closing_until = float("-inf")
 
-    def add(self, request: AcquireRequest) -> bool:
+    def add(self, request: AcquireRequest, since: float) -> bool:
         """Queues a cleanup. Returns False if the queue is full, or if the caller's key may be in use again by its turn."""
         with self._lock:
-            if request.has_given_key or len(self._queue) >= DEFERRED_MAX:
+            if request.has_given_key or self._waiting >= DEFERRED_MAX:
                 return False
-            self._queue.append(_Entry(request, self._clock() + RETRY_FOR))
+            self._put(request.subject, [_Entry(request, since)])
             return True
 
     def hurry(self, seconds: float) -> None:
-        """Lifts the pacing for some time, because the client is ending."""
+        """Lifts the pacing for some time. The caller must start the flows that are then wanted."""
         self._hurry_until = self._clock() + seconds
+
+    def close(self, seconds: float) -> None:
+        """Hurries, and limits the cleanups that begin by then to the retry timeout. A closed client can be used again."""
+        self.hurry(seconds)
+        self._closed_at, self._closing_until = self._clock(), self._hurry_until
+
+    def flows_wanted(self) -> int:
+        """Returns the number of further flows that may find a batch to send."""
+        with self._lock:
+            subjects = self._due_subjects()
+            if not self._is_hurried():
+                return len(subjects)
+            batches = sum(1 + len(self._queues[subject]) // BATCH_MAX for subject in subjects)
+            return min(batches, FLOWS_MAX_HURRIED - len(self._turns))
 
     def give_up(self, reason: str) -> None:
         with self._lock:
-            entries, self._batch = [*self._batch, *self._queue], []
-            self._queue.clear()
-        _log_lost(entries, reason)
+            parts = [*(batch for _, batch in self._turns.values()), *self._queues.values()]
+            lost = [entry.request for part in parts for entry in part]
+            for part in parts:
+                part.clear()
+            self._queues, self._waiting = {}, 0
+        log_lost(lost, reason)
 
     def run(self, clean_up: CleanUp, is_overloaded: Callable[[AcquireRequest], bool]) -> Flow[None]:
-        """Sends the cleanups until none is left, unless another flow does."""
-        with self._lock:
-            if self.is_running:
-                return
-            self.is_running = True
+        """Sends batches, until the other flows suffice for those that are left."""
+        flow = object()
         try:
-            while batch := self._next_batch():
-                began = self._clock()
-                failed = {request.key for request in (yield from clean_up([entry.request for entry in batch]))}
-                self._end_batch(failed)
-                now = self._clock()
-                if failed:
-                    yield Sleep(PAUSE_MAX)
-                elif self._queue and now >= self._hurry_until and is_overloaded(batch[0].request):
-                    yield Sleep(min(PAUSE_FACTOR * (now - began), PAUSE_MAX))
-        except BaseException:
-            # The next flow continues with the interrupted batch.
-            self.is_running = False
-            raise
+            while batch := self._begin_turn(flow):
+                began, requests = self._clock(), [entry.request for entry in batch]
+                is_closed = batch[-1].since < self._closing_until
+                failed = yield from clean_up(requests, min(BATCH_FOR, self._retry_timeout) if is_closed else BATCH_FOR)
+                self._end_batch(flow, {request.key for request in failed})
+                if failed and requests[0].subject in self._queues:
+                    yield from self._pause(PAUSE_MAX)
+                elif self._queues and not self._is_hurried() and is_overloaded(requests[0]):
+                    yield from self._pause(min(PAUSE_FACTOR * (self._clock() - began), PAUSE_MAX))
+        finally:
+            # The next flow continues with an interrupted batch.
+            with self._lock:
+                self._put(*self._turns.pop(flow, ("", [])))
 
-    def _next_batch(self) -> list[_Entry]:
+    def _is_hurried(self) -> bool:
+        return self._clock() < self._hurry_until
+
+    def _pause(self, seconds: float) -> Flow[None]:
+        until = self._clock() + seconds
+        while (left := until - self._clock()) > 0:
+            yield Sleep(min(left, PAUSE_STEP))
+            if self._is_hurried():
+                return
+
+    def _put(self, subject: str, entries: list[_Entry]) -> None:
+        if entries:
+            self._queues.setdefault(subject, deque()).extend(entries)
+            self._waiting += len(entries)
+
+    def _due_subjects(self) -> list[str]:
+        """Returns the subjects whose turn may begin. Only in a hurry do several flows serve one subject."""
+        is_hurried = self._is_hurried()
+        busy = set() if is_hurried else {subject for subject, _ in self._turns.values()}
+        free = (FLOWS_MAX_HURRIED if is_hurried else FLOWS_MAX) - len(self._turns)
+        return list(islice((subject for subject in self._queues if subject not in busy), max(free, 0)))
+
+    def _begin_turn(self, flow: object) -> list[_Entry]:
         """Returns the batch to send. If it is empty, the flow must end."""
         with self._lock:
-            size = sum(len(entry.request.item) + 1 for entry in self._batch)
-            count = BATCH_ITEMS_MAX if self._clock() < self._hurry_until else BATCH_MAX
-            while self._queue and len(self._batch) < count:
-                size += len(self._queue[0].request.item) + 1
-                if self._batch and size > BATCH_BYTES_MAX:
+            self._turns.pop(flow, None)
+            if not (subjects := self._due_subjects()):
+                return []
+            count = BATCH_ITEMS_MAX if self._is_hurried() else BATCH_MAX // (len(self._turns) + len(subjects))
+            queue, size = self._queues.pop(subjects[0]), 0
+            batch: list[_Entry] = []
+            while queue and len(batch) < count:
+                size += len(queue[0].request.item) + 1
+                if batch and size > BATCH_BYTES_MAX:
                     break
-                self._batch.append(self._queue.popleft())
-            self.is_running = bool(self._batch)
-            return self._batch
+                batch.append(queue.popleft())
+            if queue:
+                self._queues[subjects[0]] = queue
+            self._waiting -= len(batch)
+            self._turns[flow] = subjects[0], batch
+            return list(batch)
 
-    def _end_batch(self, failed_keys: set[str]) -> None:
-        """Moves the failed cleanups to the end, so that those of a lost region block no others."""
+    def _end_batch(self, flow: object, failed_keys: set[str]) -> None:
+        """Moves the failed cleanups to the end. Only a failure ends the overdue cleanups of a subject."""
         with self._lock:
-            failed, self._batch = [entry for entry in self._batch if entry.request.key in failed_keys], []
-            now = self._clock()
-            self._queue.extend(entry for entry in failed if now < entry.until)
-        _log_lost([entry for entry in failed if now >= entry.until], f"no node has responded for {RETRY_FOR:g} s")
+            subject, batch = self._turns[flow]
+            self._turns[flow] = subject, []
+            if not failed_keys:
+                return
+            waiting, now = self._queues.pop(subject, deque()), self._clock()
+            self._waiting -= len(waiting)
+            entries = [*waiting, *(entry for entry in batch if entry.request.key in failed_keys)]
+            self._put(subject, [entry for entry in entries if now < self._deadline(entry)])
+            lost = [entry.request for entry in entries if now >= self._deadline(entry)]
+        log_lost(lost, "no node has responded in time")
+
+    def _deadline(self, entry: _Entry) -> float:
+        if entry.since < self._closing_until:
+            return min(entry.since + RETRY_FOR, max(entry.since, self._closed_at) + self._retry_timeout)
+        return entry.since + RETRY_FOR
 
 
-def _log_lost(entries: list[_Entry], reason: str) -> None:
-    if entries:
+def log_lost(requests: Sequence[AcquireRequest], reason: object) -> None:
+    if requests:
         message = "%d failed acquires, such as one of %s, were not cleaned up; any lease of theirs will expire: %s"
-        log.warning(message, len(entries), entries[0].request.name, reason)
+        log.warning(message, len(requests), requests[0].name, reason)

@@ -14,7 +14,7 @@ from ..errors import AuthError, LeaseLost, NotFound, RateQueueError, Rejected, U
 from . import admin, polls, probes, responses, retry, wire
 from .backlog import Backlog, Member
 from .clock import now
-from .deferred import DeferredCleanups
+from .deferred import DeferredCleanups, log_lost
 from .effects import Background, Flow, Park, Probe, Progress, Reply, Send, Sleep
 from .feedback import Feedback, unused
 from .limits import FRESH_FOR, RESOURCES_MAX, RETRY_AFTER, LimitsCache, View
@@ -42,8 +42,6 @@ RELEASE_FOR = 3.0
 """Seconds for which a release blocks. It then continues in the background."""
 CLEANUP_TIMEOUT = 2.0
 """Seconds that an interrupted acquire, an ending event loop and an exiting process wait for their releases."""
-DEFERRED_FOR = 2 * retry.ATTEMPT_TIMEOUT
-"""Seconds for which a batch of deferred cleanups is retried, before the next has its turn."""
 HOLD_AFTER_INTERRUPT = 0.75
 """Length of the next long poll, as a fraction of the time after which a gateway interrupted the last one."""
 PARKED_MANY = 32
@@ -139,7 +137,7 @@ class Core:
         self.settings = settings
         self.nodes = Nodes(settings.urls)
         self.clock = clock
-        self.deferred = DeferredCleanups(clock)
+        self.deferred = DeferredCleanups(clock, settings.retry_timeout)
         self.known = LimitsCache(clock)
         self._stats = LimitsCache(clock)
         """The stats of resources with open quotas, whose pace ``local()`` needs."""
@@ -161,7 +159,7 @@ class Core:
         self.known.after_fork()
         self._stats.after_fork()
         self.nodes = Nodes(self.settings.urls)
-        self.deferred = DeferredCleanups(self.clock)
+        self.deferred = DeferredCleanups(self.clock, self.settings.retry_timeout)
 
     def send(
         self,
@@ -234,6 +232,7 @@ class Core:
         attempt.lease_id = lease.id
         if len(self.nodes.urls) > 1 and reply.sent >= self.nodes.failed_back_at:
             self.nodes.granted(request.subject, wire.lease_subject(lease.id), reply.url, reply.leader, now)
+        self.nodes.overload.record_timely(reply.url)
         self._record_served(request)
         return Grant(lease, until)
 
@@ -508,24 +507,27 @@ class Core:
 
     def _abandon_by_key(self, request: AcquireRequest, attempt: Attempt, budget: float) -> Flow[None]:
         """Abandons an acquire without a response. The same idempotency key returns the lease, if there is one."""
-        if not attempt.sent or (self._is_overloaded(request) and (yield from self._defer(request))):
+        began = self.clock()
+        if not attempt.sent or (self._is_overloaded(request) and (yield from self._defer(request, began))):
             return
         try:
             attempt.lease_id = yield from self._find(request, budget)
         except Unavailable as error:
-            if not (yield from self._defer(request)):
+            if not (yield from self._defer(request, began)):
                 log.debug("cannot abandon the acquire of %s: %s", request.name, error)
+        except AuthError as error:
+            log_lost([request], error)
         if attempt.lease_id is not None:
             yield from self.abandon(request, attempt, budget)
 
     def _find(self, request: AcquireRequest, budget: float, response: Optional[Response] = None) -> Flow[Optional[str]]:
-        """Repeats an acquire, unless a batch has its ``response``, and returns the lease id. Raises :class:`Unavailable`."""
+        """Repeats an acquire, unless a batch has its ``response``, and returns the lease id. Raises if that is unknown."""
         try:
-            response = response or (yield from self.send(request.http(0), budget))
+            response = response or (yield from self.send(request.cleanup(), budget))
             if response.status >= 300:
                 raise responses.error(response)
             return self._lease(request, response).id
-        except Unavailable:
+        except (Unavailable, AuthError):
             raise
         except RateQueueError as error:
             if request.has_given_key or error._expired_lease is None:
@@ -536,50 +538,54 @@ class Core:
     def _is_overloaded(self, request: AcquireRequest) -> bool:
         return self.nodes.overload.applies(self.nodes.first(request.subject), self.clock())
 
-    def _defer(self, request: AcquireRequest) -> Flow[bool]:
+    def _defer(self, request: AcquireRequest, began: float) -> Flow[bool]:
         """Leaves a cleanup by key to :mod:`.deferred`. Returns False if that does not accept it."""
-        if not self.deferred.add(request):
+        if not self.deferred.add(request, began):
             return False
-        if not self.deferred.is_running:
+        if self.deferred.flows_wanted():
             yield Background(self.send_deferred, in_thread=True)
         return True
 
     def send_deferred(self) -> Flow[None]:
         return self.deferred.run(self._abandon_all, self._is_overloaded)
 
-    def _abandon_all(self, requests: list[AcquireRequest]) -> Flow[list[AcquireRequest]]:
+    def _abandon_all(self, requests: list[AcquireRequest], budget: float) -> Flow[list[AcquireRequest]]:
         """Abandons acquires by key, in batches if possible. Returns those for which no node responded."""
         try:
-            items = yield from self._repeat_batch(requests)
+            items = yield from self._repeat_batch(requests, budget)
         except Unavailable:
             return requests
         failed: list[AcquireRequest] = []
+        denied: list[AcquireRequest] = []
         groups: dict[str, list[Release]] = {}
         for index, request in enumerate(requests):
             item = items[index] if items else None
             try:
                 if failed and item is None:
                     failed.append(request)
-                elif lease_id := (yield from self._find(request, DEFERRED_FOR, item)):
+                elif lease_id := (yield from self._find(request, budget, item)):
                     release = self._unused_release(request, lease_id, was_extended=False)
                     groups.setdefault(wire.lease_subject(lease_id), []).append(release)
             except Unavailable:
                 failed.append(request)
+            except AuthError:
+                denied.append(request)
+        log_lost(denied, "the API key was denied")
         for releases in groups.values():
             try:
-                yield from self.resend(releases, DEFERRED_FOR)
+                yield from self.resend(releases, budget)
             except Unavailable:
                 for release in releases:
                     OUTBOX.retry(release.lease.id)
         return failed
 
-    def _repeat_batch(self, requests: list[AcquireRequest]) -> Flow[Optional[list[Response]]]:
+    def _repeat_batch(self, requests: list[AcquireRequest], budget: float) -> Flow[Optional[list[Response]]]:
         """Returns the response to each acquire, or None if they must be sent separately."""
         if len(requests) == 1:
             return None
         batch = wire.batch(wire.ACQUIRE_BATCH, requests[0].subject, [request.item for request in requests])
         try:
-            return responses.batch_items((yield from self.send(batch, DEFERRED_FOR)), len(requests))
+            return responses.batch_items((yield from self.send(batch, budget)), len(requests))
         except RateQueueError as error:
             if isinstance(error, Unavailable) and error.status != 501:
                 raise
@@ -595,7 +601,7 @@ class Core:
     def _abandon_in_background(self, request: AcquireRequest, attempt: Attempt) -> Flow[None]:
         # A deferred cleanup needs no thread of its own.
         may_defer = attempt.outcome_unknown and attempt.lease_id is None and self._is_overloaded(request)
-        if attempt.needs_cleanup and not (may_defer and (yield from self._defer(request))):
+        if attempt.needs_cleanup and not (may_defer and (yield from self._defer(request, self.clock()))):
             yield Background(functools.partial(self.abandon, request, replace(attempt), self.settings.retry_timeout))
         attempt.clear()
 
@@ -795,7 +801,8 @@ class Core:
         """Releases a lease, and returns False if it had already been lost. ``lost`` means that this was already logged.
 
         Never raises, because the work is done. Retries end when the lease expires, unless there is feedback, which the
-        server still applies to an expired lease. The outbox takes over a release that decides a bill.
+        server still applies to an expired lease. The outbox takes over a release that decides a bill, and any other after
+        the retry timeout.
         """
         budget = self.settings.retry_timeout
         if not feedback:
@@ -808,8 +815,11 @@ class Core:
                 return not lost
             start = self.clock() + (error.retry_after or 0.0)
             if until - start > retry.RESPONSE_TIME_MIN:
-                yield Background(functools.partial(self._release_later, lease, feedback, start, until, lost))
+                yield Background(
+                    functools.partial(self._release_later, lease, feedback, start, until, lost, valid_until)
+                )
             elif not lost:
+                OUTBOX.retry_until(self, Release(lease, feedback), valid_until)
                 log.warning(_NOT_RELEASED, lease.id, error)
         return not lost
 
@@ -820,6 +830,8 @@ class Core:
             yield from self._release_many(left, self.settings.retry_timeout, quiet=False)
         except Unavailable as error:
             if left := [release for release in left if not OUTBOX.retry(release.lease.id)]:
+                for release in left:
+                    OUTBOX.retry_until(self, release, self.clock() + release.lease.expires_in)
                 others = f" and {len(left) - 1} more" if len(left) > 1 else ""
                 log.warning(_NOT_RELEASED, left[0].lease.id + others, error)
 
@@ -896,13 +908,15 @@ class Core:
             return False
 
     def _release_later(
-        self, lease: LeaseView, feedback: Feedback, start: float, until: float, lost: bool
+        self, lease: LeaseView, feedback: Feedback, start: float, until: float, lost: bool, valid_until: float
     ) -> Flow[None]:
         if start > self.clock():
             yield Sleep(max(0.0, start - self.clock()))
         try:
             yield from self._release(lease, feedback, until - start, lost)
         except Unavailable as error:
+            if not lost:
+                OUTBOX.retry_until(self, Release(lease, feedback), valid_until)
             log.log(logging.DEBUG if lost else logging.WARNING, _NOT_RELEASED, lease.id, error)
 
     def _accepted(self, feedback: Feedback) -> Feedback:

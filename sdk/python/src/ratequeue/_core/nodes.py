@@ -41,6 +41,8 @@ class Nodes:
         self._suspect_until: dict[str, float] = {}
         self._failed_at: dict[str, float] = {}
         self._reached_at: dict[str, float] = {}
+        self._responded_at: dict[str, float] = {}
+        """Unlike ``_reached_at``, this leaves out health checks, which a node that hangs may still pass."""
         self._unreachable_at: dict[str, float] = {}
         self._check_at = float("-inf")
         self.overload = Overload(self.urls)
@@ -84,15 +86,18 @@ class Nodes:
     def responded(self, url: str, sent: float, now: float) -> None:
         """Records a response. Only a request that was sent after the node's last failure shows a recovery."""
         self.reachable(url, now)
+        self._responded_at[url] = now
         if url in self._suspect_until and sent >= self._failed_at[url]:
             self._suspect_until.pop(url, None)
 
     def is_slow(self, url: str, now: float) -> bool:
         """Returns True if a node is overloaded and still responds, so its timeouts are no sign of dead connections."""
-        return self.overload.applies(url, now) and now < self._reached_at.get(url, float("-inf")) + SILENT_AFTER
+        return self.overload.applies(url, now) and now < self._responded_at.get(url, float("-inf")) + SILENT_AFTER
 
     def deserves_patience(self, url: str, now: float) -> bool:
-        """Returns True if a node is overloaded, and an attempt need not leave time for another node."""
+        """Returns True if a node is overloaded, and an attempt need not leave time for another."""
+        if not self.overload.is_mostly_late(url, now):
+            return False
         return self.overload.applies(url, now) if len(self.urls) == 1 else self.is_slow(url, now)
 
     def connected(self, url: str, seconds: float) -> None:

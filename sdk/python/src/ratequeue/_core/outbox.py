@@ -2,11 +2,14 @@
 
 A release is recorded before its first attempt. If that fails, or its client or event loop ends first, the release becomes *due*,
 and :mod:`.._runtime.resender` repeats it. Only atomic dict operations are used, so there is no lock.
+
+A release without a bill is added only after its own retries have failed, and is repeated until its lease expires.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Callable
 
@@ -27,6 +30,8 @@ class Entry:
     lane: str
     until: float
     not_before: float = 0.0
+    expires: float = math.inf
+    """The expiry of the lease, if the release has no bill."""
 
     def current(self) -> Release:
         """Returns the release without what has gone stale: observed limits, and the part of a delay that has passed."""
@@ -60,6 +65,12 @@ class Outbox:
         self.due[lease_id] = entry
         self.on_due()
         return True
+
+    def retry_until(self, core: Core, release: Release, expires: float) -> None:
+        """Repeats a release without a bill. Half of the room is left to those with one."""
+        if core.clock() < expires and len(self.due) < DUE_MAX // 2:
+            self.entries[release.lease.id] = Entry(core, release, "", core.clock() + RETRY_FOR, expires=expires)
+            self.retry(release.lease.id)
 
     def retry_all(self, core: Core) -> None:
         for lease_id, entry in self.entries.copy().items():

@@ -2,8 +2,8 @@
 
 The rules are shared with the other clients and listed in ``sdk/conformance``. A request keeps its idempotency key. After a
 transport failure, any 5xx or ``too-many-requests``, it goes to the next node, with exponential backoff and jitter. Once one
-attempt may have taken effect, the whole request may have. At an overloaded node (see :mod:`.overload`), an attempt gets all
-of the time that is left.
+attempt may have taken effect, the whole request may have. At an overloaded node (see :mod:`.overload`), an attempt may get
+all of the time that is left.
 
 An attempt costs the budget at most its timeout, and a backoff at most its delay. Any more time was spent in this process,
 waiting for a connection or behind a busy event loop, and says nothing about the cluster.
@@ -15,7 +15,7 @@ import random
 from collections.abc import Generator
 from typing import Callable, NamedTuple, Optional
 
-from ..errors import RateQueueError, Unavailable
+from ..errors import RateQueueError, Unavailable, _Blocked
 from . import probes, responses
 from .effects import Flow, Reply, Send, Sleep
 from .nodes import Nodes
@@ -136,6 +136,8 @@ def send(
         if isinstance(reply, Response):
             if is_patient and clock() - reply.sent > timeout / 2:
                 nodes.overload.record_late(url, clock())
+            elif request.is_acquire and _is_decision(reply):
+                nodes.overload.record_timely(url)
             # A gateway's error is no sign of the node behind it.
             if reply.status < 500 or not responses.from_gateway(responses.error(reply)):
                 nodes.responded(url, sent, clock())
@@ -190,6 +192,14 @@ def send(
         due = ended + delay
         if delay:
             yield Sleep(delay)
+
+
+def _is_decision(reply: Response) -> bool:
+    """Returns True for a grant, a queue position or a rejection by a limit."""
+    if reply.status < 300:
+        return True
+    error = responses.error(reply)
+    return error.budget is not None or (isinstance(error, _Blocked) and error.code != responses.OVERLOADED)
 
 
 def _exhausted(

@@ -13,7 +13,7 @@ import numbers
 import os
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Callable, Optional, Union
 from urllib.parse import quote
 
@@ -93,6 +93,8 @@ class Request:
     """Error codes that are normally retried, but that end this request at once."""
     fails_fast: bool = False
     """The request fails unsent if it has waited a whole timeout for a connection to an overloaded node."""
+    is_acquire: bool = False
+    """The request is a caller's acquire, and not its cleanup."""
 
 
 @dataclass
@@ -188,12 +190,17 @@ class AcquireRequest:
             f'{{{pool}{_members(self.fields)},"hold_ms":{hold_ms}}}'.encode(),
             {"idempotency-key": self.key},
             hold_ms / 1000,
-            self.http(0) if hold_ms else None,
+            self.http(0, has_fallback) if hold_ms else None,
             resource_subject(first),
             None if hold_ms else BatchItem(ACQUIRE_BATCH, self._item),
             # With a fallback, such a failure could start an outage.
             fails_fast=self.wait <= 0 and not has_fallback,
+            is_acquire=True,
         )
+
+    def cleanup(self) -> Request:
+        """Returns the request that finds the lease of an abandoned acquire."""
+        return replace(self.http(0), fails_fast=False, is_acquire=False)
 
     def _item(self) -> str:
         names = self.resources

@@ -92,7 +92,7 @@ class AsyncioRunner(Runner):
         await asyncio.sleep(0)
         self.closed = True
         until = time.monotonic() + CLEANUP_TIMEOUT
-        self.core.deferred.hurry(CLEANUP_TIMEOUT)
+        self.start_deferred()
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=CLEANUP_TIMEOUT)
             for task in self._tasks:
@@ -146,7 +146,7 @@ class AsyncioRunner(Runner):
                 self._releaser.close()
 
     def clean_up(self, until: float) -> None:
-        if self.cleanups:
+        if self.cleanups or self.core.deferred.flows_wanted():
             cleanups, self.cleanups = self.cleanups, {}
             self._run_blocking(cleanups, until)
         self._join(until)
@@ -157,14 +157,15 @@ class AsyncioRunner(Runner):
         blocking.cleanups = flows
         blocking.clean_up(until)
         blocking.close()
+        # The deadline may have interrupted the deferred cleanups.
+        self.start_deferred()
 
-    def _start_thread(self, make: MakeFlow) -> None:
+    def start_thread(self, make: MakeFlow) -> None:
         def run() -> None:
             with contextlib.closing(ThreadRunner(self.core)) as blocking:
                 blocking.run_logged(make)
 
         clean_up_in_worker(os.getpid())
-        # If no thread can be started, the next such effect tries again.
         with contextlib.suppress(RuntimeError):
             self._in_thread(run)
 
@@ -216,7 +217,7 @@ class AsyncioRunner(Runner):
             elif isinstance(effect, Park):
                 await _park(effect)
             elif isinstance(effect, Background):
-                (self._start_thread if effect.in_thread else self.in_background)(effect.make)
+                (self.start_thread if effect.in_thread else self.in_background)(effect.make)
             elif isinstance(effect, Probe):
                 start_probe(effect, self.core, self._endpoints)
             elif on_wait is not None:
@@ -380,6 +381,7 @@ class AsyncRunners:
         return weakref.ref(runner)
 
     async def aclose(self) -> None:
+        self._core.deferred.close(CLEANUP_TIMEOUT)
         with self._lock:
             reference = self._runners.pop(_running_loop(), None)
         if reference is not None and (runner := reference()) is not None:

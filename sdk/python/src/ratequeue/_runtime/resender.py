@@ -6,6 +6,7 @@ outlive the client and the event loop that made it.
 
 from __future__ import annotations
 
+import math
 import os
 import random
 import time
@@ -53,7 +54,8 @@ class Resender:
             self._start()
 
     def _clean_up(self, until: float) -> None:
-        _send(OUTBOX.entries.copy(), until)
+        # Only a bill is worth a delay of the exit.
+        _send({key: entry for key, entry in OUTBOX.entries.copy().items() if entry.expires == math.inf}, until)
         for lease_id in OUTBOX.entries.copy():
             OUTBOX.lose(lease_id, "the process is exiting")
 
@@ -67,6 +69,8 @@ def _send(entries: dict[str, Entry], until: float) -> None:
     for lease_id, entry in entries.items():
         if entry.core.clock() > entry.until:
             OUTBOX.lose(lease_id, f"no node has responded for {RETRY_FOR:g} s")
+        elif entry.core.clock() > entry.expires:
+            OUTBOX.remove(lease_id)
         elif entry.core.clock() >= entry.not_before:
             groups.setdefault((entry.core, wire.lease_subject(lease_id)), []).append(entry.current())
 

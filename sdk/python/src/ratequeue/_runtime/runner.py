@@ -82,6 +82,15 @@ class Runner:
         """Starts a flow that sends background releases. Many of them may follow one another."""
         self.in_background(make)
 
+    def start_thread(self, make: MakeFlow) -> None:
+        """Starts a flow that outlives its client and event loop. If no thread can be started, a later call tries again."""
+        raise NotImplementedError
+
+    def start_deferred(self) -> None:
+        """Starts the flows that the deferred cleanups lack."""
+        for _ in range(self.core.deferred.flows_wanted()):
+            self.start_thread(self.core.send_deferred)
+
     def release_in_background(self, release: Release) -> bool:
         """Sends a release without waiting for it. Returns False if the caller must send it instead."""
         clean_up_in_worker(os.getpid())
@@ -162,6 +171,7 @@ def clean_up_all(seconds: float = CLEANUP_TIMEOUT) -> None:
     has_bills = any(getattr(owner, "is_billed", False) for runner in runners for owner in runner.cleanups.copy())
     for runner in runners:
         runner.core.deferred.hurry(seconds)
+        runner.start_deferred()
     for runner in runners:
         runner.clean_up(until - seconds / 2 if has_bills or OUTBOX.entries else until)
     for clean_up in last_cleanups:

@@ -85,6 +85,11 @@ class ThreadRunner(Runner):
         """Runs a flow in a new thread. Raises RuntimeError if no thread can be started."""
         return self._in_thread(functools.partial(self.run_logged, make))
 
+    def start_thread(self, make: MakeFlow) -> None:
+        clean_up_in_worker(os.getpid())
+        with contextlib.suppress(RuntimeError):
+            self.in_background(make)
+
     def start_sender(self, make: MakeFlow) -> None:
         if not self._hand_over(make):
             self._in_thread(functools.partial(self._run_and_linger, make))
@@ -119,6 +124,7 @@ class ThreadRunner(Runner):
                 self.run_until(make(), until)
             except Exception:
                 log.exception("a lease could not be released at exit")
+        self.run_until(self.core.send_deferred(), until)
         self._join(until)
         self._releases.give_up(self)
 
@@ -192,9 +198,9 @@ class ThreadRunner(Runner):
                 time.sleep(effect.seconds)
             elif isinstance(effect, Park):
                 _park(effect)
+            elif isinstance(effect, Background) and effect.in_thread:
+                self.start_thread(effect.make)
             elif isinstance(effect, Background):
-                if effect.in_thread:
-                    clean_up_in_worker(os.getpid())
                 try:
                     self.in_background(effect.make)
                 except RuntimeError as error:
@@ -333,7 +339,8 @@ class SyncRunners:
         return runner or self._runners.setdefault(threading.Lock, ThreadRunner(self._core))
 
     def close(self) -> None:
-        self._core.deferred.hurry(CLEANUP_TIMEOUT)
+        self._core.deferred.close(CLEANUP_TIMEOUT)
+        self.current().start_deferred()
         self.current().close()
 
     def _after_fork(self) -> None:
