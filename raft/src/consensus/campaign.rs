@@ -89,7 +89,12 @@ impl Campaigns {
     pub fn is_due(&self, silence: Duration, sync: Duration, now: Instant) -> bool {
         silence >= self.timing.election_min + (sync * SYNCS).min(caps::CAMPAIGN_DELAY_MAX)
             && self.election.lock().is_none_or(|election| election.hold_until <= now)
-            && self.transfer_until.lock().is_none_or(|until| until <= now)
+            && !self.awaits_target(now)
+    }
+
+    /// Returns true while the target of a transfer has time for its election.
+    pub fn awaits_target(&self, now: Instant) -> bool {
+        self.transfer_until.lock().is_some_and(|until| now < until)
     }
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
+use tokio::time::Instant;
 
 use crate::checkpoint::slots::Slots;
 use crate::consensus::campaign::Campaigns;
@@ -33,6 +34,10 @@ pub(crate) async fn one(
             fetch::answer(replica, slots, asked).await.map(Response::Page).map_err(text)
         }
         Ok(Request::Vote(request)) => raft.vote(request).await.map(Response::Vote).map_err(text),
+        // Only the old leader knows how long a slow target needs. That target sends no pre-vote.
+        Ok(Request::PreVote(_)) if campaigns.awaits_target(Instant::now()) => {
+            Err("leadership is being transferred".to_owned())
+        }
         Ok(Request::PreVote(request)) => {
             raft.pre_vote(request).await.map(Response::Vote).map_err(text)
         }
@@ -42,7 +47,7 @@ pub(crate) async fn one(
             raft.append_entries(request).await.map(Response::Append).map_err(text)
         }
         Ok(Request::TransferLeader(request)) => {
-            campaigns.record_transfer(Duration::ZERO, tokio::time::Instant::now());
+            campaigns.record_transfer(Duration::ZERO, Instant::now());
             raft.handle_transfer_leader(request).await.map(Response::of_transfer).map_err(text)
         }
         Err(error) => Err(text(error)),

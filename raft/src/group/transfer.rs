@@ -8,13 +8,13 @@
 //! 2. Unless the target has proved quick, it holds back new entries until the target has them all.
 //! 3. It steps down. The voters [delay their campaigns](crate::consensus::campaign) for the target.
 //!
-//! If one of the first two steps times out, the leader keeps leading in the same term.
+//! If one of the first two steps times out, or the target falls silent, the leader keeps leading in the same term.
 
 use std::time::Duration;
 
 use openraft::metrics::RaftMetrics;
 use tokio::sync::SemaphorePermit;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::caps;
 use crate::error::SubmitError;
@@ -95,8 +95,8 @@ impl Group {
     /// Waits until `to` can take over. Nothing is proposed until the returned permits are dropped.
     /// Returns none if the target is quick enough to sync further entries during the transfer.
     async fn catch_up(&self, to: NodeId) -> Result<Option<SemaphorePermit<'_>>, ChangeError> {
-        let quick_until = Instant::now() + self.timing().election_min / 2;
-        let is_quick = || Instant::now() < quick_until;
+        let began = Instant::now();
+        let is_quick = || began.elapsed() < self.timing().election_min / 2;
         let first = self.replicate_log(to).await?;
         // Only an entry that was appended after the start shows the target's whole delay.
         if is_quick() && self.replicate_log(to).await? > first && is_quick() {
@@ -106,8 +106,19 @@ impl Group {
         let all = u32::try_from(self.timing().entries_in_flight()).unwrap_or(u32::MAX);
         let held = self.inner.in_flight.acquire_many(all).await;
         let held = held.map_err(|_closed| ChangeError::Submit(SubmitError::ShuttingDown))?;
-        self.replicate_log(to).await?;
-        Ok(Some(held))
+        // A slow disk delays the target's heartbeats too, but by no more than the time so far.
+        let silence = self.timing().election_max + began.elapsed();
+        tokio::select! {
+            replicated = self.replicate_log(to) => replicated.map(|_| Some(held)),
+            () = self.falls_silent(to, silence) => Err(ChangeError::NotTaken { to, within: began.elapsed() }),
+        }
+    }
+
+    /// Resolves when `to` has not responded to a heartbeat for `silence`.
+    async fn falls_silent(&self, to: NodeId, silence: Duration) {
+        while self.responded_within(silence).contains(&to) {
+            sleep(self.timing().heartbeat).await;
+        }
     }
 
     /// Waits until `to` has synced the entry that is now the last, and returns its index.
