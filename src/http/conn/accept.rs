@@ -107,10 +107,6 @@ impl Server {
 
     async fn accept(&self, listeners: &Listeners) -> io::Result<(TcpStream, ConnectionPermit)> {
         let (stream, _) = listeners.accept().await?;
-        // This fails if the client has already disconnected, which must not stop the accept loop.
-        if let Err(error) = prepare(&stream) {
-            tracing::debug!(%error, "cannot set socket options");
-        }
         Ok((stream, self.limiter.permit().await))
     }
 
@@ -140,14 +136,19 @@ impl Server {
         let _never_idle = is_surplus.then(|| connection.begin_request());
         let from = stream.peer_addr().ok();
         let mut has_waited = false;
-        if let Some(turns) = self.throttled_turns().filter(|_| !is_surplus) {
+        if let Some(service) = self.throttled_service().filter(|_| !is_surplus) {
+            let turn = turn::wait(&stream, from.map(|from| from.ip()), service);
             let waited = tokio::select! {
-                waited = Box::pin(tokio::time::timeout(HEAD_TIMEOUT, turn::wait(&stream, turns))) => waited,
+                waited = Box::pin(tokio::time::timeout(HEAD_TIMEOUT, turn)) => waited,
                 () = connection.evicted() => return,
                 _ = closing.wait_for(|closing| *closing) => return,
             };
             let Ok(Ok(waited)) = waited else { return };
             has_waited = waited.is_some();
+        }
+        // This fails if the client has already disconnected.
+        if let Err(error) = prepare(&stream) {
+            tracing::debug!(%error, "cannot set socket options");
         }
         let secured = tokio::select! {
             biased;

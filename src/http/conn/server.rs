@@ -28,7 +28,6 @@ use super::turn::HasWaited;
 use crate::http::direct::Direct;
 use crate::http::problem::Failure;
 use crate::node::descriptors::Descriptors;
-use crate::node::overload::Turns;
 use crate::service::Service;
 
 /// The routes that are served during start-up and beyond the connection limit.
@@ -68,9 +67,9 @@ impl Server {
         let _ = self.routes.set((TowerToHyperService::new(router), service));
     }
 
-    /// Returns the node's turns while it gives out only a limited number.
-    pub(super) fn throttled_turns(&self) -> Option<&Arc<Turns>> {
-        Some(self.routes.get()?.1.as_ref()?.turns()).filter(|turns| turns.is_throttled())
+    /// Returns the service while it gives out only a limited number of turns.
+    pub(super) fn throttled_service(&self) -> Option<&Service> {
+        self.routes.get()?.1.as_ref().filter(|service| service.turns().is_throttled())
     }
 
     /// Routes a request, or rejects it if the node is starting or the connection is surplus.

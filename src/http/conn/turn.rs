@@ -1,22 +1,28 @@
 //! The turn of a new connection on an [overloaded](crate::node::overload) node.
 //!
 //! A client whose request times out closes its connection, and opens another. Reading all those
-//! requests could take the node's whole capacity, so a new connection waits unread if it begins with an
-//! acquire or a TLS handshake. If its client gives up meanwhile, it is closed without further work.
+//! requests could take the node's whole capacity, so a new connection waits unread if it begins with a
+//! new acquire. If its client gives up meanwhile, it is closed without further work.
+//!
+//! Any other request may have to go first, and so may the request behind a TLS handshake.
 
-use std::sync::Arc;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use ratequeue_api::header::IDEMPOTENCY_KEY;
+use ratequeue_limiter::RequestId;
 use tokio::net::TcpStream;
 
-use crate::node::overload::{Flow, Turns};
+use crate::auth::secret;
+use crate::http::extract::unquote;
+use crate::node::overload::{Attempt, Flow};
+use crate::service::{Caller, Service};
 
-/// A connection is read after this long at the latest, because it may carry a poll. A client of ours
-/// gives up on any other attempt after 4 s.
+/// A connection is read after this long at the latest. The clients give up on an attempt after 4 s.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The bytes in which the first line of a request is looked for.
-const PEEK_BYTES: usize = 1_024;
+/// The bytes of a request that are looked at.
+const PEEK_BYTES: usize = 2_048;
 
 /// A request extension: the request's connection has had a turn.
 #[derive(Debug, Clone, Copy)]
@@ -30,30 +36,47 @@ pub struct GaveUp;
 ///
 /// # Errors
 /// The connection should be closed.
-pub async fn wait(stream: &TcpStream, turns: &Arc<Turns>) -> Result<Option<HasWaited>, GaveUp> {
+pub async fn wait(
+    stream: &TcpStream,
+    from: Option<IpAddr>,
+    service: &Service,
+) -> Result<Option<HasWaited>, GaveUp> {
     let mut first = [0; PEEK_BYTES];
     let count = stream.peek(&mut first).await.map_err(|_| GaveUp)?;
-    let path = match acquire_path(first.get(..count).unwrap_or_default()) {
-        Some(path) => path,
-        None if ratequeue_tls::speaks_tls(stream).await.map_err(|_| GaveUp)? => "",
-        None => return Ok(None),
+    let first = String::from_utf8_lossy(first.get(..count).unwrap_or_default());
+    let (request, turns) = (request_id(&first), service.turns());
+    let is_known = || request.as_ref().is_some_and(|request| service.has_lease_for(request));
+    let waited = async {
+        let path = acquire_path(&first).filter(|_| !is_known())?.into();
+        let attempt = Attempt { request: request.as_ref(), has_token: false };
+        let mut turn = turns.ask(Flow::Connections { from, path }, 1, attempt);
+        turns.report.delayed.fetch_add(u64::from(turn.must_wait()), Relaxed);
+        turn.wait(WAIT_MAX).await.then_some(HasWaited)
     };
-    let from = stream.peer_addr().ok().map(|from| from.ip());
-    let mut turn = turns.ask(Flow::Connections { from, path: path.into() }, 1, false);
-    turns.report.delayed.fetch_add(u64::from(turn.must_wait()), Relaxed);
     tokio::select! {
         biased;
         () = closed(stream) => Err(GaveUp),
-        has_turn = turn.wait(WAIT_MAX) => Ok(has_turn.then_some(HasWaited)),
+        waited = waited => Ok(waited),
     }
 }
 
-/// Returns the path if these bytes begin an acquire. This only orders the work: the request is parsed
-/// and checked later.
-fn acquire_path(first: &[u8]) -> Option<&str> {
-    let target = first.strip_prefix(b"POST ")?.split(|byte| *byte == b' ').next()?;
-    let path = str::from_utf8(target).ok()?;
-    (path.ends_with("/acquire") || path.ends_with("/acquire:batch")).then_some(path)
+/// Returns the path if this text begins an acquire, or a batch that cannot have a poll. This only orders
+/// the work: the request is parsed and checked later.
+fn acquire_path(first: &str) -> Option<&str> {
+    let path = first.strip_prefix("POST ")?.split(' ').next()?;
+    let is_zero = |rest: &str| rest.trim_start_matches([':', ' ']).starts_with('0');
+    let never_waits = || first.split("\"wait_ms\"").skip(1).all(is_zero);
+    (path.ends_with("/acquire") || (path.ends_with("/acquire:batch") && never_waits()))
+        .then_some(path)
+}
+
+/// Returns the id that the request will have if its API key is valid.
+fn request_id(first: &str) -> Option<RequestId> {
+    let headers = || first.lines().skip(1).map_while(|line| line.split_once(':'));
+    let (_, key) = headers().find(|(name, _)| name.eq_ignore_ascii_case(IDEMPOTENCY_KEY))?;
+    let api_key = headers().find_map(|(_, value)| secret::parse(value.split_whitespace().last()?));
+    let caller = Caller::Unrestricted(api_key.map(|(id, _)| id));
+    Some(caller.name_request(&RequestId::new(unquote(key.trim())).ok()?))
 }
 
 /// Resolves when the client has closed the connection, even if its data is still unread.
@@ -71,17 +94,38 @@ async fn closed(_: &TcpStream) {
 
 #[cfg(test)]
 mod tests {
+    use ratequeue_limiter::KeyId;
+
     use super::*;
 
     #[test]
-    fn only_acquires_are_recognized() {
-        let path = |text: &'static str| acquire_path(text.as_bytes());
-        for waits in ["/v1/acquire", "/v1/acquire:batch", "/base/v1/resources/a%2Fb/acquire"] {
-            let line = format!("POST {waits} HTTP/1.1\r\n");
-            assert_eq!(acquire_path(line.as_bytes()), Some(waits));
+    fn a_request_id_is_scoped_to_the_api_key() {
+        let (key, _) = secret::generate(KeyId(7));
+        let id = |headers: &str| {
+            let id = request_id(&format!("POST /v1/acquire HTTP/1.1\r\n{headers}\r\n{{}}"));
+            id.map(|id| id.to_string())
+        };
+        assert_eq!(id("Host: a:1\r\n"), None);
+        assert_eq!(id("Idempotency-Key: \"a\"\r\n").unwrap(), "a");
+        for name in ["Authorization: Bearer", "x-api-key:"] {
+            let headers = format!("idempotency-key: a\r\n{name} {}\r\n", key.expose());
+            assert_eq!(id(&headers).unwrap(), "0000000000000007:a");
         }
+    }
+
+    #[test]
+    fn only_acquires_wait_and_no_batch_that_may_poll() {
+        let request = |path, body| format!("POST {path} HTTP/1.1\r\n\r\n{body}");
+        for path in ["/v1/acquire", "/v1/acquire:batch", "/base/v1/resources/a%2Fb/acquire"] {
+            for body in ["", r#"{"load":5}"#, r#"{"wait_ms":0}"#, r#"{"wait_ms": 0}"#] {
+                assert_eq!(acquire_path(&request(path, body)), Some(path), "{body}");
+            }
+        }
+        let polls = r#"{"items":[{"wait_ms":0},{"wait_ms": 5}]}"#;
+        assert_eq!(acquire_path(&request("/v1/acquire:batch", polls)), None);
         for other in [
             "",
+            "\x16\x03\x01",
             "GET /readyz HTTP/1.1\r\n",
             "PRI * HTTP/2.0\r\n",
             "PUT /v1/resources/acquire HTTP/1.1\r\n",
@@ -89,7 +133,7 @@ mod tests {
             "POST /v1/leases/eu.1/release HTTP/1.1\r\n",
             "POST /v1/release:batch HTTP/1.1\r\n",
         ] {
-            assert_eq!(path(other), None, "{other}");
+            assert_eq!(acquire_path(other), None, "{other}");
         }
     }
 }

@@ -47,7 +47,8 @@ pub async fn acquire(
 ) -> Result<Response, Failure> {
     let batch = Arc::new(request);
     count_first_item(&service, &batch)?;
-    let (slots, items) = parse(&batch, |slot, body| acquire_item(&service, &batch, slot, body))?;
+    let validate = |slot: &mut Slot, body| acquire_item(&service, &batch, slot, body);
+    let (slots, items) = parse(&service, &batch, validate).await?;
     let results = service.acquire_all(items.into()).await;
     Ok(batch_response(&service, slots, results, |it, group| {
         (status_and_body(&it, group), it.quotas)
@@ -125,7 +126,7 @@ pub async fn release(
 ) -> Result<Response, Failure> {
     let batch = Arc::new(request);
     let mut key_slots = Vec::new();
-    let (slots, items) = parse(&batch, |slot, item: ReleaseItemOptions| {
+    let (slots, items) = parse(&service, &batch, |slot, item: ReleaseItemOptions| {
         let (id, body) = item.into_parts();
         let lease = LeasePath::of(&id)?;
         if !slot.is_admitted() {
@@ -134,7 +135,8 @@ pub async fn release(
         let path = move || format!("/v1/leases/{}/release", segment(&id));
         let context = batch.item_context(&slot.key, false, path, body.clone());
         leases::release_item(lease, body, context)
-    })?;
+    })
+    .await?;
 
     let results = service.release(&items).await;
     let render =
@@ -159,7 +161,8 @@ impl Slot {
 }
 
 /// Parses a batch into a slot for every item, and the items that `validate` accepts.
-fn parse<B: DeserializeOwned, T>(
+async fn parse<B: DeserializeOwned, T>(
+    service: &Service,
     batch: &BufferedRequest,
     mut validate: impl FnMut(&mut Slot, B) -> Result<T, Failure>,
 ) -> Result<(Vec<Slot>, Vec<T>), Failure> {
@@ -184,6 +187,7 @@ fn parse<B: DeserializeOwned, T>(
             Err(failure) => slot.rejected = Some(failure),
         }
         slots.push(slot);
+        service.turns().yield_between_slices(slots.len()).await;
     }
     Ok((slots, valid))
 }

@@ -17,8 +17,7 @@ pub enum Flow {
         resource: ResourceName,
         lane: LaneName,
     },
-    /// New connections that have not been read. `path` is that of their first request, and is empty
-    /// before a TLS handshake.
+    /// New connections that have not been read. `path` is that of their first request.
     Connections {
         from: Option<IpAddr>,
         path: Arc<str>,
@@ -47,7 +46,7 @@ impl fmt::Display for Flow {
             Self::Connections { from, path } => {
                 f.write_str("new connections")?;
                 from.map_or(Ok(()), |from| write!(f, " from {from}"))?;
-                if path.is_empty() { Ok(()) } else { write!(f, " for {}", path.escape_debug()) }
+                write!(f, " for {}", path.escape_debug())
             }
         }
     }

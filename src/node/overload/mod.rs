@@ -7,7 +7,7 @@
 //! - The request threads are behind. The [`watch`] notices that, and a [`throttle`] then gives out
 //!   only as many turns as those threads can serve.
 //! - Many acquires are undecided, and most acquires of this [`Flow`] are being rejected. The flow may
-//!   then have only one batch's worth undecided.
+//!   then have only one batch's worth undecided. The relayed items of batches are held in the same way.
 //!
 //! For example, a node can serve 100 acquires a second. One lane sends 500, and another sends 10. The
 //! second lane is served at once, and the first gets the other 90. Its remaining requests wait here,
@@ -18,6 +18,7 @@
 //! - A turn decides nothing: it only delays the moment at which an acquire is submitted.
 //! - Requests without a turn, such as releases, never wait here.
 
+mod arrivals;
 mod flow;
 mod queue;
 mod rotation;
@@ -35,7 +36,9 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::telemetry::overload::OverloadReport;
+use arrivals::Arrival;
 pub use flow::Flow;
+pub use queue::Attempt;
 use queue::{Decisions, Queue};
 
 /// Further items of a batch that cost as much as one request.
@@ -44,7 +47,9 @@ const ITEMS_PER_TOKEN: usize = 8;
 const WINDOW: u32 = 32;
 /// The window grows by its own size for each such time that a commit needs at least.
 const WINDOW_INTERVAL: Duration = Duration::from_millis(10);
-/// The number of events between two checks for a backlog.
+/// The items of a batch that are handled in one piece while the queue is in use.
+pub const SLICE_ITEMS: usize = 16;
+/// The number of events, or the cost of requests, between two checks for a backlog.
 const WATCH_EVERY: u32 = 32;
 
 /// The turns of a node.
@@ -82,19 +87,45 @@ impl Turns {
         }
     }
 
-    /// Asks for a turn for a request with `items` acquires. With `has_token`, its connection has
-    /// already waited for one.
-    pub fn ask(self: &Arc<Self>, flow: Flow, items: usize, has_token: bool) -> Turn<'_> {
+    /// Lets other requests run after each slice of a batch, whose `done` items have been handled.
+    /// Otherwise they would wait for a whole batch at each of their steps.
+    pub async fn yield_between_slices(&self, done: usize) {
+        if done.is_multiple_of(SLICE_ITEMS) && self.is_engaged() {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Asks for a turn for a request with `items` acquires.
+    pub fn ask(self: &Arc<Self>, flow: Flow, items: usize, attempt: Attempt<'_>) -> Turn<'_> {
         let cost = u32::try_from(1 + items.saturating_sub(1) / ITEMS_PER_TOKEN).unwrap_or(WINDOW);
         self.count_event();
-        self.arrived.fetch_add(cost, Relaxed);
+        let arrived = self.arrived.fetch_add(cost, Relaxed);
+        if arrived % WATCH_EVERY + cost >= WATCH_EVERY {
+            watch::start(self);
+        }
         self.undecided.fetch_add(cost, Relaxed);
         let enter = |queue: &mut Queue, now| {
-            queue.applies_to(&flow).then(|| queue.enter(&flow, cost, has_token, now))
+            queue.applies_to(&flow).then(|| queue.enter(&flow, cost, attempt, now))
         };
         let entry = self.is_engaged().then(|| self.with_queue(enter)).flatten();
-        let (number, start) = entry.map_or((None, None), |it| (Some(it.number), it.start));
-        Turn { turns: self, flow, cost, number, start }
+        let (arrival, start) = entry.map_or((None, None), |it| (Some(it.arrival), it.start));
+        Turn { turns: self, flow, cost, arrival, start }
+    }
+
+    /// Holds a flow to its window if too many acquires are undecided, whatever their outcomes.
+    pub fn hold(self: &Arc<Self>, flow: &Flow, commit_time: impl FnOnce() -> Duration) {
+        if let Some(window) = self.window_under_backlog(commit_time) {
+            self.with_queue(|queue, now| queue.hold(flow, window, now));
+            watch::start(self);
+        }
+    }
+
+    /// Returns the window of a flow that repeats, if twice as much is undecided on this node.
+    fn window_under_backlog(&self, commit_time: impl FnOnce() -> Duration) -> Option<u32> {
+        let undecided = Some(self.undecided.load(Relaxed)).filter(|cost| *cost >= 2 * WINDOW)?;
+        let intervals = commit_time().as_micros() / WINDOW_INTERVAL.as_micros();
+        let window = WINDOW.checked_mul(u32::try_from(intervals + 1).ok()?)?;
+        (undecided / 2 >= window).then_some(window)
     }
 
     fn with_queue<T>(&self, change: impl FnOnce(&mut Queue, Instant) -> T) -> T {
@@ -114,7 +145,7 @@ pub struct Turn<'a> {
     flow: Flow,
     cost: u32,
     /// Set if the request has entered the queue.
-    number: Option<u64>,
+    arrival: Option<Arrival>,
     start: Option<oneshot::Receiver<()>>,
 }
 
@@ -132,18 +163,13 @@ impl Turn<'_> {
     /// Ends the turn with the decisions on its acquires. `commit_time` returns the time that the disk
     /// and the network need for a commit.
     pub fn finish(self, accepted: u32, rejected: u32, commit_time: impl FnOnce() -> Duration) {
-        let undecided = self.turns.undecided.load(Relaxed);
-        let may_repeat = rejected > accepted && undecided > WINDOW;
-        if !may_repeat && self.number.is_none() {
+        let window =
+            (rejected > accepted).then(|| self.turns.window_under_backlog(commit_time)).flatten();
+        if window.is_none() && self.arrival.is_none() {
             return;
         }
-        let intervals = may_repeat.then(commit_time).map_or(0, |time| {
-            u32::try_from(time.as_micros() / WINDOW_INTERVAL.as_micros()).unwrap_or(u32::MAX)
-        });
-        let window = WINDOW.saturating_mul(intervals.saturating_add(1));
-        let has_backlog = may_repeat && undecided >= window.saturating_mul(2);
         let decisions = Decisions { accepted, rejected, window };
-        self.turns.with_queue(|queue, now| queue.count(&self.flow, decisions, has_backlog, now));
+        self.turns.with_queue(|queue, now| queue.count(&self.flow, decisions, now));
         watch::start(self.turns);
     }
 }
@@ -151,8 +177,8 @@ impl Turn<'_> {
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         self.turns.undecided.fetch_sub(self.cost, Relaxed);
-        if let Some(number) = self.number {
-            self.turns.with_queue(|queue, now| queue.leave(&self.flow, number, self.cost, now));
+        if let Some(arrival) = self.arrival {
+            self.turns.with_queue(|queue, now| queue.leave(&self.flow, arrival, self.cost, now));
         }
     }
 }

@@ -4,11 +4,13 @@
 //! request starts when its flow has collected enough. A flow is skipped while it *repeats*: most of
 //! its acquires are being rejected, and enough of them are still undecided.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
+use ratequeue_limiter::RequestId;
 use tokio::sync::oneshot;
 
+use super::arrivals::{Arrival, Arrivals};
 use super::flow::Flow;
 use super::rotation::Rotation;
 use super::throttle::Throttle;
@@ -17,14 +19,15 @@ use super::throttle::Throttle;
 const REJECTIONS_MIN: u32 = 32;
 /// The time for which a flow's rejections are retained, and for which a client that gave up counts.
 const MEMORY: Duration = Duration::from_secs(1);
+/// This many doublings make any window larger than the proposer's queue.
+const DOUBLINGS_MAX: u32 = 10;
 /// No further flow is checked for repeats while this many are known.
 const FLOWS_MAX: usize = 4_096;
 
 /// The requests of one flow.
 #[derive(Debug, Default)]
 struct Line {
-    /// By order of arrival.
-    waiters: BTreeMap<u64, Waiter>,
+    waiters: BTreeMap<Arrival, Waiter>,
     /// The tokens collected for the next request.
     tokens: u32,
     /// The cost of the requests that have started, and are not decided yet.
@@ -35,6 +38,10 @@ struct Line {
     /// given up too, and starting them would waste their turns.
     is_newest_first: bool,
     repeats: Option<Repeats>,
+    /// The window is doubled this many times, because commits are slower than it assumes.
+    doublings: u32,
+    /// A request has started since the last call of [`Queue::widen`].
+    has_moved: bool,
 }
 
 #[derive(Debug)]
@@ -57,23 +64,25 @@ struct Repeats {
 pub struct Decisions {
     pub accepted: u32,
     pub rejected: u32,
-    /// The undecided cost to which the flow is held if it repeats.
-    pub window: u32,
+    /// Set for mostly rejections under a backlog: the undecided cost to which the flow is held.
+    pub window: Option<u32>,
 }
 
 impl Line {
-    fn next(&self) -> Option<(u64, u32)> {
+    fn next(&self) -> Option<(Arrival, u32)> {
         let mut waiters = self.waiters.iter();
         let next = if self.is_newest_first { waiters.next_back() } else { waiters.next() };
-        next.map(|(number, waiter)| (*number, waiter.cost))
+        next.map(|(arrival, waiter)| (*arrival, waiter.cost))
     }
 
     fn has_room(&self, cost: u32) -> bool {
         let repeats = self.repeats.filter(|repeats| repeats.surplus >= REJECTIONS_MIN);
-        self.undecided == 0 || repeats.is_none_or(|it| self.undecided + cost <= it.window)
+        let window = repeats.map(|repeats| u64::from(repeats.window) << self.doublings);
+        self.undecided == 0
+            || window.is_none_or(|window| u64::from(self.undecided + cost) <= window)
     }
 
-    fn ready(&self) -> Option<(u64, u32)> {
+    fn ready(&self) -> Option<(Arrival, u32)> {
         self.next().filter(|(_, cost)| self.has_room(*cost))
     }
 
@@ -82,11 +91,20 @@ impl Line {
     }
 }
 
+/// What is known of a request's past.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Attempt<'a> {
+    /// Set if the client may send the request again.
+    pub request: Option<&'a RequestId>,
+    /// It has already waited for one token, as a new connection.
+    pub has_token: bool,
+}
+
 /// The result of [`Queue::enter`].
 #[derive(Debug)]
 pub struct Entry {
     /// Identifies the request in [`Queue::leave`].
-    pub number: u64,
+    pub arrival: Arrival,
     /// Signals the start of a request that has to wait.
     pub start: Option<oneshot::Receiver<()>>,
 }
@@ -97,7 +115,9 @@ pub struct Queue {
     pub throttle: Option<Throttle>,
     lines: HashMap<Flow, Line>,
     rotation: Rotation<Flow>,
-    arrivals: u64,
+    /// The flows that their windows have held back since the last call of [`Self::widen`].
+    held: BTreeSet<Flow>,
+    arrivals: Arrivals,
     waiting: usize,
     given_up: Option<Instant>,
 }
@@ -122,29 +142,33 @@ impl Queue {
         !self.rotation.is_empty()
     }
 
-    /// Adds a request, which must [leave](Self::leave) again. With `has_token`, it has already waited
-    /// for one token as a new connection.
-    pub fn enter(&mut self, flow: &Flow, cost: u32, has_token: bool, now: Instant) -> Entry {
-        self.arrivals += 1;
-        let (number, line) = (self.arrivals, self.lines.entry(flow.clone()).or_default());
-        if has_token && cost == 1 && line.has_room(cost) {
+    /// Adds a request, which must [leave](Self::leave) again.
+    pub fn enter(&mut self, flow: &Flow, cost: u32, attempt: Attempt<'_>, now: Instant) -> Entry {
+        let Attempt { request, has_token } = attempt;
+        let (arrival, line) =
+            (self.arrivals.arrive(request), self.lines.entry(flow.clone()).or_default());
+        // A lone request need not wait for its flow's place in the rotation.
+        let mut borrows =
+            || line.is_unused() && self.throttle.as_mut().is_some_and(|it| it.borrow_token(now));
+        if cost == 1 && line.has_room(cost) && (has_token || borrows()) {
             line.undecided += cost;
-            return Entry { number, start: None };
+            return Entry { arrival, start: None };
         }
         let (sender, mut start) = oneshot::channel();
-        line.waiters.insert(number, Waiter { cost, start: sender });
+        line.waiters.insert(arrival, Waiter { cost, start: sender });
         self.waiting += 1;
         // The same reason as for `is_newest_first`, when each flow has only a request or two.
         self.list(flow, self.given_up.is_some_and(|at| now < at + MEMORY));
         self.deal(now);
-        Entry { number, start: start.try_recv().is_err().then_some(start) }
+        Entry { arrival, start: start.try_recv().is_err().then_some(start) }
     }
 
     /// Removes a request that has been decided, or that no longer waits.
-    pub fn leave(&mut self, flow: &Flow, number: u64, cost: u32, now: Instant) {
+    pub fn leave(&mut self, flow: &Flow, arrival: Arrival, cost: u32, now: Instant) {
         let Some(line) = self.lines.get_mut(flow) else { return };
-        if line.waiters.remove(&number).is_some() {
+        if line.waiters.remove(&arrival).is_some() {
             self.waiting -= 1;
+            self.arrivals.give_up(arrival);
             (line.is_newest_first, self.given_up) = (!line.waiters.is_empty(), Some(now));
         } else {
             line.undecided = line.undecided.saturating_sub(cost);
@@ -154,9 +178,9 @@ impl Queue {
     }
 
     /// Counts a request's decisions. Only rejections under a backlog begin a flow's count.
-    pub fn count(&mut self, flow: &Flow, decisions: Decisions, has_backlog: bool, now: Instant) {
+    pub fn count(&mut self, flow: &Flow, decisions: Decisions, now: Instant) {
         let Decisions { accepted, rejected, window } = decisions;
-        if has_backlog && rejected > accepted && self.lines.len() < FLOWS_MAX {
+        if let Some(window) = window.filter(|_| self.lines.len() < FLOWS_MAX) {
             let repeats = &mut self.lines.entry(flow.clone()).or_default().repeats;
             let surplus = repeats.map_or(0, |repeats| repeats.surplus);
             *repeats = Some(Repeats { surplus, window, until: now + MEMORY });
@@ -167,6 +191,12 @@ impl Queue {
         }
     }
 
+    /// Holds a flow to a window, as if it repeated.
+    pub fn hold(&mut self, flow: &Flow, window: u32, now: Instant) {
+        let rejections = Decisions { accepted: 0, rejected: REJECTIONS_MIN, window: Some(window) };
+        self.count(flow, rejections, now);
+    }
+
     /// Starts the requests for which there are tokens.
     pub fn deal(&mut self, now: Instant) {
         while self.throttle.as_mut().is_none_or(|throttle| throttle.has_token(now))
@@ -174,14 +204,15 @@ impl Queue {
         {
             let Some(line) = self.lines.get_mut(&flow) else { continue };
             line.is_listed = false;
-            if let Some((number, cost)) = line.ready() {
+            if let Some((arrival, cost)) = line.ready() {
                 self.throttle.iter_mut().for_each(Throttle::take_token);
                 line.tokens += 1;
                 if line.tokens >= cost
-                    && let Some(waiter) = line.waiters.remove(&number)
+                    && let Some(waiter) = line.waiters.remove(&arrival)
                 {
                     line.tokens -= cost;
                     line.undecided += cost;
+                    line.has_moved = true;
                     line.is_newest_first &= !line.waiters.is_empty();
                     self.waiting -= 1;
                     // A request that was dropped meanwhile is about to leave.
@@ -200,19 +231,37 @@ impl Queue {
             self.rotation.push(&flow.path(self.lines.hasher()), flow.clone(), is_first);
         } else if line.is_unused() {
             self.lines.remove(flow);
+        } else if !line.waiters.is_empty() {
+            self.held.insert(flow.clone());
         }
     }
 
-    /// Evicts old rejections, and the flows whose clients have all given up.
+    /// Reacts to a time in which the request threads were idle, or else only starts the next one. A flow
+    /// that has not moved in that time waits for a slow disk or link, which is no reason to hold it.
+    pub fn widen(&mut self, was_idle: bool) {
+        for flow in std::mem::take(&mut self.held) {
+            let Some(line) = self.lines.get_mut(&flow) else { continue };
+            if !std::mem::take(&mut line.has_moved) && was_idle && line.ready().is_none() {
+                line.doublings = (line.doublings + 1).min(DOUBLINGS_MAX);
+            }
+            self.list(&flow, false);
+        }
+    }
+
+    /// Narrows the windows again, and evicts old rejections and the flows whose clients have all given up.
     pub fn sweep(&mut self, now: Instant) {
         self.lines.retain(|_, line| {
             line.repeats.take_if(|repeats| now >= repeats.until && line.waiters.is_empty());
+            line.doublings = line.doublings.saturating_sub(1);
             !line.is_unused()
         });
         self.rotation.retain(&|flow| self.lines.contains_key(flow));
+        if !self.is_engaged() {
+            self.arrivals.clear();
+        }
     }
 
-    /// Returns the flow with the most waiting work, and the number of its requests.
+    /// Returns the flow with the most waiting work, and the arrival of its requests.
     pub fn heaviest(&self) -> Option<(Flow, usize)> {
         let cost = |line: &Line| line.waiters.values().map(|it| u64::from(it.cost)).sum::<u64>();
         let (flow, line) = self.lines.iter().max_by_key(|(flow, line)| (cost(line), *flow))?;

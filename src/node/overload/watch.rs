@@ -1,8 +1,8 @@
 //! Detects a standing backlog on the request threads, and drives the queue while it is in use.
 //!
 //! A *probe* is a task that lets everything that is ready run before it. It sees a backlog if that
-//! takes long, and requests were handled meanwhile. The backlog stands if the next probe, which
-//! follows at once, sees it too. A stall of the process delays only one probe, and a slow disk or a
+//! takes long, and requests were handled meanwhile. The backlog stands if the next probes, which
+//! follow at once, see it too. A stall of the process delays only one probe, and a slow disk or a
 //! distant region delays none.
 
 use std::sync::Arc;
@@ -18,11 +18,16 @@ use super::throttle::Throttle;
 /// A probe sees a backlog if it waits this long, and behind this many events.
 const BACKLOG_TIME: Duration = Duration::from_millis(50);
 const BACKLOG_EVENTS: u32 = 4;
+/// A backlog stands once probes in a row have waited behind this many events. A slow node sees
+/// shorter ones at any load.
+const STANDING_EVENTS: u32 = 48;
 /// A thread's own queue overflows into the runtime's, which then has at least this many tasks.
 const OVERFLOW_TASKS: usize = 128;
-/// The time between two probes without a backlog, with and without a throttle.
-const INTERVAL_THROTTLED: Duration = Duration::from_millis(2);
-const INTERVAL: Duration = Duration::from_millis(50);
+/// Without a backlog there is one probe for each token, within these bounds.
+const INTERVAL_MIN: Duration = Duration::from_millis(2);
+const INTERVAL_MAX: Duration = Duration::from_millis(25);
+/// A probe that is this quick has found the request threads idle.
+const IDLE_TIME: Duration = Duration::from_millis(2);
 /// The throttle is removed when it has had no use for this long. The queue is swept as often.
 const CALM: Duration = Duration::from_secs(1);
 
@@ -34,24 +39,21 @@ pub fn start(turns: &Arc<Turns>) {
 }
 
 async fn run(turns: Arc<Turns>) {
-    let mut watch = Watch::new(Instant::now(), turns.events.load(Relaxed));
+    let mut watch = Watch::new(Instant::now());
     loop {
         let probe = probe(&turns).await;
-        let is_needed = turns.with_queue(|queue, now| {
-            watch.apply(queue, probe, turns.events.load(Relaxed), now);
-            turns.report.observe(queue.has_waiters(), now, || queue.heaviest());
-            let is_needed =
-                probe.has_backlog() || queue.is_engaged() || turns.report.is_overloaded();
+        let interval = turns.with_queue(|queue, now| {
+            watch.apply(queue, probe, now);
+            let report = &turns.report;
+            report.observe(queue.has_waiters(), now, || queue.heaviest());
+            let is_needed = probe.has_backlog() || queue.is_engaged() || report.is_overloaded();
             // Under the lock, so that a request that engages the queue sees it.
             turns.is_watched.store(is_needed, Relaxed);
-            is_needed
+            is_needed.then(|| queue.throttle.map_or(INTERVAL_MAX, |it| it.token_interval()))
         });
-        if !is_needed {
-            return;
-        }
+        let Some(interval) = interval else { return };
         if !probe.has_backlog() {
-            let interval = if turns.is_throttled() { INTERVAL_THROTTLED } else { INTERVAL };
-            tokio::time::sleep(interval).await;
+            tokio::time::sleep(interval.clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
         }
     }
 }
@@ -66,6 +68,18 @@ pub struct Probe {
 }
 
 impl Probe {
+    fn plus(self, next: Self) -> Self {
+        Self {
+            time: self.time + next.time,
+            events: self.events.saturating_add(next.events),
+            arrived: self.arrived.saturating_add(next.arrived),
+        }
+    }
+
+    fn is_idle(self) -> bool {
+        self.events == 0 && self.time < IDLE_TIME
+    }
+
     fn has_backlog(self) -> bool {
         self.time >= BACKLOG_TIME && self.events >= BACKLOG_EVENTS
     }
@@ -90,41 +104,49 @@ async fn probe(turns: &Turns) -> Probe {
 /// Sets the queue's throttle from the probes.
 #[derive(Debug)]
 pub struct Watch {
-    had_backlog: bool,
-    /// The time and the count of events at the end of the last probe.
-    last: (Instant, u32),
+    /// The sum of the probes in a row that have seen a backlog.
+    backlog: Option<Probe>,
+    probed: Instant,
     throttle_used: Instant,
     swept: Instant,
+    /// When the windows were last checked, and whether all probes from then on were idle.
+    widened: (Instant, bool),
 }
 
 impl Watch {
-    pub fn new(now: Instant, events: u32) -> Self {
-        Self { had_backlog: false, last: (now, events), throttle_used: now, swept: now }
+    pub fn new(now: Instant) -> Self {
+        Self { backlog: None, probed: now, throttle_used: now, swept: now, widened: (now, false) }
     }
 
-    pub fn apply(&mut self, queue: &mut Queue, probe: Probe, events: u32, now: Instant) {
-        let (before, events_before) = std::mem::replace(&mut self.last, (now, events));
-        let had_backlog = std::mem::replace(&mut self.had_backlog, probe.has_backlog());
-        let (is_standing, lacks_tokens) =
-            (had_backlog && probe.has_backlog(), queue.lacks_tokens());
-        match &mut queue.throttle {
-            None if is_standing => {
-                let per_s = f64::from(probe.arrived) / probe.time.as_secs_f64();
-                queue.throttle = Some(Throttle::new(per_s, now));
+    pub fn apply(&mut self, queue: &mut Queue, probe: Probe, now: Instant) {
+        let before = std::mem::replace(&mut self.probed, now);
+        let sum = self.backlog.map(|sum| sum.plus(probe)).filter(|_| probe.has_backlog());
+        self.backlog = sum.or(probe.has_backlog().then_some(probe));
+        let standing = sum.filter(|sum| sum.events >= STANDING_EVENTS);
+        let (is_standing, lacks_tokens) = (standing.is_some(), queue.lacks_tokens());
+        if let Some(sum) = standing {
+            let arrived_per_s = f64::from(sum.arrived) / sum.time.as_secs_f64();
+            let throttle = queue.throttle.get_or_insert(Throttle::new(arrived_per_s, now));
+            throttle.pause(probe.events.saturating_sub(probe.arrived), now);
+        } else if let Some(throttle) = queue.throttle.as_mut().filter(|_| !probe.has_backlog()) {
+            throttle.resume(now);
+            if lacks_tokens {
+                throttle.speed_up(now - before, probe.is_idle());
             }
-            Some(throttle) if is_standing => throttle.slow_down(probe.events),
-            Some(throttle) if lacks_tokens && !probe.has_backlog() => {
-                throttle.speed_up(now - before, events == events_before);
-            }
-            Some(_) | None => {}
         }
         if is_standing || lacks_tokens {
             self.throttle_used = now;
         }
         queue.throttle.take_if(|_| now - self.throttle_used >= CALM);
+        self.widened.1 &= probe.is_idle();
+        if now - self.widened.0 >= INTERVAL_MAX {
+            queue.widen(self.widened.1);
+            self.widened = (now, probe.is_idle());
+        }
         if now - self.swept >= CALM {
             self.swept = now;
-            tracing::debug!(per_s = queue.throttle.map(|it| it.per_s()), "turns are in use");
+            let token_interval = queue.throttle.map(|throttle| throttle.token_interval());
+            tracing::debug!(?token_interval, "acquires take turns");
             queue.sweep(now);
         }
         queue.deal(now);

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::Either::{Left, Right};
 use parking_lot::Mutex;
 use ratequeue_limiter::{Acquire, LEVEL_FIRST, LeaseState, LeaseView, Phase, Refusal, Reply};
 use ratequeue_raft::{Group, SubmitError};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
-use tokio_util::task::AbortOnDropHandle;
 
 use super::AcquireItem;
 use super::pending::{PendingItem, PendingLease, SEND_DELAY_MAX};
@@ -40,7 +39,7 @@ impl Service {
         PendingItem { result, remote, refreshes: 0 }
     }
 
-    /// Runs [`Service::await_grant`] in a task. Without an idempotency key, the task continues after a
+    /// Runs [`Service::await_grant`] in a task. A relay without an idempotency key continues after a
     /// disconnect: a reply from another region may be in transit, and its lease can be released only by
     /// the id that it carries.
     pub(super) fn spawn_await_grant(
@@ -48,12 +47,25 @@ impl Service {
         items: &Arc<[AcquireItem]>,
         at: usize,
     ) -> impl Future<Output = Option<(usize, PendingItem)>> + use<> {
-        let can_retry = items.get(at).is_some_and(|item| item.context.can_retry);
         let (service, items) = (self.clone(), Arc::clone(items));
-        let grant = async move { Some((at, service.await_grant(items.get(at)?, None).await)) };
-        let task = tokio::spawn(grant);
-        let task = if can_retry { Left(AbortOnDropHandle::new(task)) } else { Right(task) };
-        async { task.await.ok().flatten() }
+        let (connected, mut disconnected) = oneshot::channel::<()>();
+        let task = tokio::spawn(async move {
+            let item = items.get(at)?;
+            let _turn = tokio::select! {
+                biased;
+                _ = &mut disconnected => return None,
+                turn = service.take_relay_turn(item) => turn,
+            };
+            tokio::select! {
+                biased;
+                pending = service.await_grant(item, None) => Some((at, pending)),
+                _ = disconnected, if item.context.can_retry => None,
+            }
+        });
+        async move {
+            let _connected = connected;
+            task.await.ok().flatten()
+        }
     }
 
     /// Finds the group or region of an item, and gets its result there.

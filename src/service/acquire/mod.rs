@@ -39,6 +39,7 @@ use super::batch::Batcher;
 use super::router::Attempt;
 use super::{RequestContext, Service};
 use crate::auth::KeySlot;
+use crate::node::overload::SLICE_ITEMS;
 pub(super) use deliver::REFRESHES_MAX;
 use pending::{PendingItem, catch_up};
 use quotas::QuotaReader;
@@ -110,6 +111,7 @@ impl Service {
                     None
                 }
             });
+            self.node.turns.yield_between_slices(at + 1).await;
         }
 
         let frames = batcher.submit(InFlight::on_decision);
@@ -146,21 +148,32 @@ impl Service {
         admission: &Mutex<Admission<'_>>,
     ) -> Vec<(usize, PendingItem)> {
         let decided = frame.await.unwrap_or_default();
-        let (mut done, mut unfinished) = (Vec::with_capacity(decided.len()), Vec::new());
+        let mut done = Vec::with_capacity(decided.len());
+        let (mut unfinished, mut rejected) = (Vec::new(), Vec::new());
         for (at, submitted) in decided {
             admission.lock().count(&submitted);
-            let guard = match submitted {
-                Submitted::Granted(pending) => {
-                    done.push((at, pending));
-                    continue;
-                }
-                Submitted::Unfinished(guard) => guard,
-                Submitted::Rejected(guard) => Some(guard),
+            let finish = |guard| {
+                let item = items.get(at)?;
+                Some(Box::pin(async move { (at, self.await_grant(item, guard).await) }))
             };
-            let finish = |item| Box::pin(async move { (at, self.await_grant(item, guard).await) });
-            unfinished.extend(items.get(at).map(finish));
+            match submitted {
+                Submitted::Granted(pending) => done.push((at, pending)),
+                Submitted::Rejected(guard) => rejected.extend(finish(Some(guard))),
+                Submitted::Unfinished(guard) => unfinished.extend(finish(guard)),
+            }
         }
-        done.extend(join_all(unfinished).await);
+        // A few rejections need a second command, for which slices would wait one after another.
+        let slice_items = if self.node.turns.is_engaged() { SLICE_ITEMS } else { usize::MAX };
+        let in_slices = async {
+            let (mut rest, mut results) = (rejected.into_iter(), Vec::new());
+            while rest.len() > 0 {
+                results.extend(join_all(rest.by_ref().take(slice_items)).await);
+                self.node.turns.yield_between_slices(results.len()).await;
+            }
+            results
+        };
+        let (unfinished, rejected) = tokio::join!(join_all(unfinished), in_slices);
+        done.extend(unfinished.into_iter().chain(rejected));
         done
     }
 }

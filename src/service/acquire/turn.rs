@@ -1,25 +1,26 @@
 //! Step 0 of an acquire: its turn on an [overloaded](crate::node::overload) node.
 
+use std::slice;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ratequeue_limiter::LaneName;
+use ratequeue_limiter::{LaneName, RequestId};
 use ratequeue_raft::Group;
 use tokio::time::Instant;
 
 use super::AcquireItem;
 use super::start::Submitted;
 use crate::config::GLOBAL;
-use crate::node::overload::{Flow, Turn};
+use crate::node::overload::{Attempt, Flow, Turn};
 use crate::service::Service;
 use crate::service::router::placement_of;
 
 /// An acquire is shed when its turn is this much later than its `wait_ms`. The clients give up on an
 /// attempt after 4 s.
 const SHED_AFTER: Duration = Duration::from_millis(3_500);
-/// An acquire of another region goes on without a turn after this long, because it may be a poll.
+/// An acquire of another region that may be a poll goes on without a turn after this long.
 const RELAY_AFTER: Duration = Duration::from_secs(5);
-/// So does any acquire after this long, before a gateway closes its connection.
+/// Any other acquire does after this long, before a gateway closes its connection.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The outcome of a request's wait for its turn.
@@ -50,22 +51,31 @@ impl Service {
     /// Waits for the turn of a request. A batch belongs to the flow of its first item, and a request
     /// that has a poll or a retry needs no turn.
     pub(super) async fn take_turn(&self, items: &[AcquireItem]) -> Admission<'_> {
+        self.wait_for_turn(items, items.first().is_some_and(|item| item.context.has_waited)).await
+    }
+
+    /// Waits for the turn of a batch's item that must be relayed. It costs the other region as much as a
+    /// request, and this node cannot see that region's backlog, so it limits the items in flight.
+    pub(super) async fn take_relay_turn(&self, item: &AcquireItem) -> Admission<'_> {
+        let commit_time = || self.node.member().map(|member| self.commit_time(&member.global));
+        self.node.turns.hold(&flow_of(item), || commit_time().unwrap_or_default());
+        self.wait_for_turn(slice::from_ref(item), false).await
+    }
+
+    async fn wait_for_turn(&self, items: &[AcquireItem], has_token: bool) -> Admission<'_> {
         let turns = &self.node.turns;
-        let Some(AcquireItem { acquire, context, .. }) = items.first() else {
-            return Admission::default();
-        };
+        let Some(first) = items.first() else { return Admission::default() };
         if turns.is_engaged() && items.iter().any(|item| self.is_known(item)) {
             return Admission::default();
         }
-        let flow = Flow::Acquires {
-            key: context.caller.key_id(),
-            resource: acquire.resource.clone(),
-            lane: acquire.lane.clone().unwrap_or(LaneName::DEFAULT),
-        };
-        let mut turn = turns.ask(flow, items.len(), context.has_waited);
+        let request = first.context.can_retry.then_some(&first.acquire.request);
+        let mut turn = turns.ask(flow_of(first), items.len(), Attempt { request, has_token });
         if turn.must_wait() {
             turns.report.delayed.fetch_add(items.len() as u64, Relaxed);
-            let timeouts = items.iter().map(|item| self.shed_after(item).unwrap_or(RELAY_AFTER));
+            let timeouts = items.iter().filter_map(|item| {
+                let may_be_poll = item.context.can_retry && item.acquire.wait_ms.get() > 0;
+                self.shed_after(item).or(may_be_poll.then_some(RELAY_AFTER))
+            });
             let (timeout, began) = (timeouts.fold(WAIT_MAX, Duration::min), Instant::now());
             // Boxed to keep the common future small.
             if !Box::pin(turn.wait(timeout)).await {
@@ -91,13 +101,15 @@ impl Service {
         let Admission { turn: Some(turn), accepted, rejected, rejected_by, .. } = admission else {
             return;
         };
-        let commit_time = |group: Group| {
-            let round_trip =
-                (group.name() == GLOBAL).then(|| self.node.options.cluster.round_trip());
-            // A command waits for the entry before it, too.
-            2 * (round_trip.unwrap_or_default() + group.fsyncs().expected())
-        };
-        turn.finish(accepted, rejected, || rejected_by.map(commit_time).unwrap_or_default());
+        let commit_time = || rejected_by.map(|group| self.commit_time(&group)).unwrap_or_default();
+        turn.finish(accepted, rejected, commit_time);
+    }
+
+    /// Returns the time for which a command waits for the disk and the network, also behind the entry
+    /// before it.
+    fn commit_time(&self, group: &Group) -> Duration {
+        let round_trip = (group.name() == GLOBAL).then(|| self.node.options.cluster.round_trip());
+        2 * (round_trip.unwrap_or_default() + group.fsyncs().expected())
     }
 
     /// Returns `None` unless this node is in the item's group. Only then can it recognize a poll.
@@ -109,10 +121,22 @@ impl Service {
 
     /// Returns true if the item's idempotency key names a lease or a fast grant.
     fn is_known(&self, AcquireItem { acquire, context, .. }: &AcquireItem) -> bool {
-        let holders = self.node.member().filter(|_| context.can_retry).map(|it| &it.holders);
-        holders.into_iter().flatten().any(|holders| {
-            holders.group.read(|state| state.has_lease_for(&acquire.request))
-                || holders.is_unsettled(acquire)
-        })
+        let mut holders = self.node.member().into_iter().flat_map(|member| &member.holders);
+        context.can_retry
+            && (self.has_lease_for(&acquire.request) || holders.any(|it| it.is_unsettled(acquire)))
+    }
+
+    /// Returns true if a group of this node has a lease with this request id.
+    pub fn has_lease_for(&self, request: &RequestId) -> bool {
+        let mut groups = self.node.member().into_iter().flat_map(|member| member.groups());
+        groups.any(|group| group.read(|state| state.has_lease_for(request)))
+    }
+}
+
+fn flow_of(AcquireItem { acquire, context, .. }: &AcquireItem) -> Flow {
+    Flow::Acquires {
+        key: context.caller.key_id(),
+        resource: acquire.resource.clone(),
+        lane: acquire.lane.clone().unwrap_or(LaneName::DEFAULT),
     }
 }
