@@ -1,4 +1,7 @@
-"""Measures the capacity of a node: the calls that it completes in a second, each an unbatched acquire and release."""
+"""Measures the capacity of a node: the calls that it completes in a second, each an unbatched acquire and release.
+
+Only the time in which the busiest request thread works counts, so a node that holds back has no lower capacity.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,9 @@ from typing import Any
 
 from launcher import Failed
 
-# Enough to keep the request thread busy during commits, and too few to form a backlog.
+from .slowdown import Slowdown
+
+# Enough to keep the request thread busy during commits.
 _CONNECTIONS = 8
 _RAMP_S = 0.5
 _MEASURED_S = 3.0
@@ -28,7 +33,7 @@ def _post(connection: HTTPConnection, path: str) -> Any:
     return body
 
 
-def measure(address: str) -> float:
+def measure(address: str, slowdown: Slowdown) -> float:
     since = time.monotonic() + _RAMP_S
     until = since + _MEASURED_S
 
@@ -42,4 +47,9 @@ def measure(address: str) -> float:
         return count
 
     with ThreadPoolExecutor(_CONNECTIONS) as pool:
-        return sum(pool.map(count_calls, range(_CONNECTIONS))) / _MEASURED_S
+        counts = pool.map(count_calls, range(_CONNECTIONS))
+        time.sleep(_RAMP_S)
+        began = slowdown.busy_s()
+        time.sleep(until - time.monotonic())
+        busy_s = max(now - then for now, then in zip(slowdown.busy_s(), began, strict=True))
+        return sum(counts) / min(busy_s, _MEASURED_S)

@@ -31,7 +31,7 @@ _GRACE_S = {"current": 5.0, "released": 30.0}
 _DEFAULTS: dict[str, dict[str, Any]] = {
     "surge": {"event_s": 10},
     "suspension": {"factor": 0},
-    "retry_loop": {"event_s": 10, "factor": 0, "call": "try_acquire", "tasks": 4096, "client_tasks": 256},
+    "retry_loop": {"event_s": 10, "factor": 0, "call": "try_acquire", "tasks": 4096, "client_tasks": 256, "model": "cpu"},
 }
 
 
@@ -57,7 +57,7 @@ class Case:
     tasks: int = 0
     client_tasks: int = 0
     # slowdown.py describes these two.
-    model: str = "cpu"
+    model: str = "mixed"
     slowdown: int = 20
 
     @property

@@ -116,8 +116,13 @@ class Run:
         deadline = time.monotonic() + _SETTLE_S
         while not is_idle() and time.monotonic() < deadline:
             time.sleep(0.5)
+        # A deferred clean-up holds a lease for a moment, so only a lease that stays has leaked.
+        record.leaked = nodes.remaining_leases()
+        while record.leaked and time.monotonic() < deadline:
+            time.sleep(0.1)
+            record.leaked = nodes.remaining_leases()
         record.calls = [call for worker in self._workers for call in worker.history()]
-        record.leaked, record.counted, record.metrics = nodes.remaining_leases(), nodes.counted(), nodes.metrics()
+        record.counted, record.metrics = nodes.counted(), nodes.metrics()
         record.violations += nodes.errors()
         nodes.kill(*nodes.regions)
         record.violations += safety.log_violations(nodes.binary, self._directory)
@@ -131,7 +136,7 @@ def play(case: Case, binaries: dict[str, Path], clients: Clients, directory: Pat
         nodes = runs["run"].nodes
         address = nodes.addresses[nodes.contacted()]
         nodes.slowdown.start(case.model, case.slowdown)
-        calls_per_s = capacity.measure(address)
+        calls_per_s = capacity.measure(address, nodes.slowdown)
         nodes.slowdown.stop()
         if calls_per_s < schedule.CAPACITY_MIN:
             raise Failed(f"the capacity is only {calls_per_s:.0f} calls a second: lower --slowdown")

@@ -33,6 +33,8 @@ _WAITER_WAIT_S = 600
 _LOCK_HOLD_S = 1.5
 # Calls a second. Without a load beside it, `resource` can afford enough calls for a steady median.
 _BYSTANDER_RATES = {"resource": 1.0, "lane": 1.0, "lock": 1.0, "rate": 1.0}
+# The holders of both workers renew every 1.7 s, and two requests count as one call.
+RENEWAL_CALLS = 2 * STANDING / 1.7 / 2
 _RETRY_LOOP_RATES = _BYSTANDER_RATES | {"resource": 5.0}
 
 
@@ -64,8 +66,8 @@ def _standing() -> Iterator[Call]:
 def heavy_calls(case: Case, capacity: float, has_event: bool) -> list[Call]:
     calls = [*_standing(), *(_call("warm-up", "main", START_S, instance) for instance in range(case.instances))]
     if case.event != "retry_loop":
-        # The bystanders are part of the load.
-        others = sum(_BYSTANDER_RATES.values())
+        # The bystanders and the renewals are part of the load.
+        others = sum(_BYSTANDER_RATES.values()) + RENEWAL_CALLS
         peak = case.factor if has_event and case.event == "surge" else USUAL_LOAD
         phases = (USUAL_LOAD, -WARM_UP_S, 0), (peak, 0, case.event_s), (USUAL_LOAD, case.event_s, case.end_s)
         times = [at for share, *span in phases for at in _arrivals("load", case, share * capacity - others, *span)]

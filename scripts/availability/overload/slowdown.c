@@ -31,8 +31,8 @@ struct shared {
   uint32_t cpu_factor;
   // The thread sleeps for this long after it has read the start of a POST.
   uint32_t post_ms;
-  // The total that the request threads have slept.
-  int64_t slept_ns;
+  // The total that the request threads have worked and slept.
+  int64_t busy_ns;
 };
 
 static volatile struct shared *shared;
@@ -64,6 +64,7 @@ static int64_t now_ns(clockid_t clock) {
 static int64_t charge(int64_t extra_ns) {
   if (role != REQUESTS) return 0;
   int64_t cpu_ns = now_ns(CLOCK_THREAD_CPUTIME_ID);
+  __atomic_fetch_add(&shared->busy_ns, cpu_ns - charged_cpu_ns, __ATOMIC_RELAXED);
   debt_ns += (cpu_ns - charged_cpu_ns) * shared->cpu_factor + extra_ns;
   charged_cpu_ns = cpu_ns;
   if (debt_ns < SLEEP_MIN_NS) return 0;
@@ -72,7 +73,7 @@ static int64_t charge(int64_t extra_ns) {
   int64_t began_ns = now_ns(CLOCK_MONOTONIC);
   nanosleep(&(struct timespec){debt_ns / (1000 * MS), debt_ns % (1000 * MS)}, NULL);
   int64_t slept_ns = now_ns(CLOCK_MONOTONIC) - began_ns;
-  __atomic_fetch_add(&shared->slept_ns, slept_ns, __ATOMIC_RELAXED);
+  __atomic_fetch_add(&shared->busy_ns, slept_ns, __ATOMIC_RELAXED);
   debt_ns = debt_ns - slept_ns < -CREDIT_MAX_NS ? -CREDIT_MAX_NS : debt_ns - slept_ns;
   charged_cpu_ns = now_ns(CLOCK_THREAD_CPUTIME_ID);
   errno = saved_errno;

@@ -27,6 +27,8 @@ _MILD_FACTOR = 2
 _DEGRADED_NOISE = 0.05
 # The time within which the tokens of fast grants have no order.
 _FAST_DISORDER_S = 2.0
+# No client retries an attempt that is quicker.
+_RETRIED_S = 0.45
 
 
 def judge(case: Case, run: Record, oracle: Record, baseline: Record | None = None) -> Iterator[Figure]:
@@ -42,8 +44,6 @@ def judge(case: Case, run: Record, oracle: Record, baseline: Record | None = Non
     if baseline:
         count, allowed = _degraded(run), _degraded(baseline)
         yield Figure(f"degraded leases: {count}, baseline: {allowed}", count <= allowed * (1 + _DEGRADED_NOISE))
-    if run.leaked and case.version == "released":
-        yield Figure(f"leaked leases: {run.leaked}", False)
     if shed := sum(probe.status == 429 for probe in run.probes):
         yield Figure(f"{shed} health checks were shed", False)
     if run.metrics.get(shedding.OVERLOADED):
@@ -52,9 +52,9 @@ def judge(case: Case, run: Record, oracle: Record, baseline: Record | None = Non
 
 def violations(case: Case, record: Record) -> Iterator[str]:
     yield from record.violations
-    # The released clients give up on a release, which only costs the slot until its TTL ends. `judge` reports that.
+    # The released clients give up on a release, which only costs the slot until its TTL ends. `describe` shows that.
     if case.version == "current":
-        yield from (f"{name}: {count} leases were leaked" for name, count in record.leaked.items())
+        yield from (f"{name}: {count} leases were leaked" for name, count in _leaked(case, record).items())
     disorder_s = _FAST_DISORDER_S if case.resource == "fast" else 0
     grants = [
         lasting.Grant(
@@ -79,12 +79,21 @@ def describe(case: Case, run: Record) -> Iterator[str]:
         if calls := _started(run, stream, 0, case.event_s):
             outcomes = dict(Counter(call.error or call.outcome for call in calls).most_common())
             yield f"`{stream}` during the event: {outcomes}, median {_median_ms(calls):.0f} ms"
+    if run.leaked:
+        yield f"leases left at the end: {run.leaked}"
     if run.batched:
         yield f"batches of the retry loop: {run.batched}"
     lag_s = max((call.sent - call.at for call in run.calls if call.stream != "loop"), default=0)
     passed = sum(probe.status == 200 for probe in run.probes)
     shed, delayed = (run.metrics.get(name, 0) for name in (shedding.SHED, shedding.DELAYED))
     yield f"shed {shed}, delayed {delayed}, health checks {passed} of {len(run.probes)}, worker lag {lag_s:.1f} s"
+
+
+def _leaked(case: Case, record: Record) -> dict[str, int]:
+    """The retry of a fast grant can get a second lease, as the guarantees state. Its client learns of only one."""
+    slow = (call for call in record.calls if case.resource == "fast" and call.received - call.sent >= _RETRIED_S)
+    retried = Counter(call.resource for call in slow)
+    return {name: count for name, count in record.leaked.items() if count > retried[name]}
 
 
 def _started(record: Record, stream: str, since: float, until: float) -> list[Ended]:

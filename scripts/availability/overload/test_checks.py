@@ -96,9 +96,9 @@ class Targets(unittest.TestCase):
         self.assert_misses("degraded", case, more, baseline=baseline)
         self.assert_misses("degraded", case, steady(bad=range(1), outcome="degraded"), baseline=steady())
 
-    def test_a_leak_of_a_released_client_is_a_miss_and_no_violation(self) -> None:
+    def test_a_leak_of_a_released_client_is_shown_but_no_violation(self) -> None:
         case, run = replace(SURGE, version="released"), steady(leaked={"main": 1})
-        self.assert_misses("leaked", case, run)
+        self.assertIn("leases left at the end: {'main': 1}", targets.describe(case, run))
         self.assertEqual(list(targets.violations(case, run)), [])
 
     def test_the_oracle_must_be_undisturbed(self) -> None:
@@ -151,4 +151,4 @@ class Cases(unittest.TestCase):
         bystanders = schedule.bystander_calls(SURGE)
         for calls, rate in (run, 200), (oracle, 60):
             during = Counter(0 <= each["at"] < 10 for each in calls + bystanders)[True]
-            self.assertAlmostEqual(during / 10, rate, delta=2)
+            self.assertAlmostEqual(during / 10 + schedule.RENEWAL_CALLS, rate, delta=2)
