@@ -31,7 +31,14 @@ _GRACE_S = {"current": 5.0, "released": 30.0}
 _DEFAULTS: dict[str, dict[str, Any]] = {
     "surge": {"event_s": 10},
     "suspension": {"factor": 0},
-    "retry_loop": {"event_s": 10, "factor": 0, "call": "try_acquire", "tasks": 4096, "client_tasks": 256, "model": "cpu"},
+    "retry_loop": {
+        "event_s": 10,
+        "factor": 0,
+        "call": "try_acquire",
+        "tasks": 4096,
+        "client_tasks": 256,
+        "model": "cpu",
+    },
 }
 
 
