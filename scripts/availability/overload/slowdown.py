@@ -2,7 +2,7 @@
 
 The model "cpu" is a slower processor: the request thread sleeps for a multiple of the CPU time that it uses. In the
 model "post", reading a POST takes 10 ms and all other work is free, so a batch costs as little as one request. The
-model "mixed" adds a little of the first to the second: its capacity is steady, but batches and connections are not free.
+model "mixed" adds a little of the first to the second, so its capacity is steady but no work is free.
 """
 
 from __future__ import annotations
