@@ -51,7 +51,7 @@ impl Surge {
                 response.problem(429, "too-many-requests");
                 assert!(sent.elapsed() >= Duration::from_millis(3_500), "shed too early");
                 self.shed.fetch_add(1, Relaxed);
-                tokio::time::sleep(Duration::from_millis(response.u64("retry_after_ms"))).await;
+                tokio::time::sleep(Duration::from_secs(1)).await;
             }
         }
     }

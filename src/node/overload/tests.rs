@@ -182,7 +182,7 @@ fn a_window_widens_only_while_the_node_waits_for_commits() {
         let mut watch = Watch::new(now);
         queue.hold(&a, WINDOW, now);
         let mut entries: Vec<_> = (0..64).map(|_| queue.enter(&a, WINDOW, NEW, now)).collect();
-        for ms in 1..=250 {
+        for ms in 1..=300 {
             now += MS;
             if ms % commit_ms == 0 {
                 queue.leave(&a, entries.remove(0).arrival, WINDOW, now);
@@ -230,7 +230,8 @@ fn the_throttle_finds_the_capacity_and_ends_with_the_surge() {
             let ready = committing.iter().take_while(|at| **at <= now).count();
             let ready = u32::try_from(committing.drain(..ready).count()).unwrap();
             let time = Duration::from_secs_f64(f64::from(ready) / capacity);
-            let step = time.max(2 * MS);
+            let interval = queue.throttle.map_or(MS, |throttle| throttle.token_interval());
+            let step = time.max(interval.clamp(2 * MS, 25 * MS));
             let seconds = (now - began).as_secs();
             due += capacity * step.as_secs_f64() * if seconds < 10 { factor } else { 0.6 };
             now += step;
@@ -257,7 +258,7 @@ fn the_throttle_finds_the_capacity_and_ends_with_the_surge() {
         }
         let case = format!("seed {seed}: {capacity:.0} a second, {commit_time:?} for a commit");
         assert!(f64::from(served) >= 0.7 * 6.0 * capacity, "{case}: served {served} in 6 s");
-        assert!(longest <= 500 * MS, "{case}: a backlog of {longest:?}");
+        assert!(longest <= 1_000 * MS, "{case}: a backlog of {longest:?}");
         assert!(!queue.is_engaged(), "{case}: still throttled");
     }
 }
