@@ -8,7 +8,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use ratequeue_limiter::Action;
+use ratequeue_limiter::{Action, KeyId};
 use ratequeue_tls::Role;
 
 use super::audit::AuditRecord;
@@ -286,6 +286,12 @@ fn promote_api_key_header(headers: &mut HeaderMap) {
     }
 }
 
+/// Returns the id of the API key in the headers, without verifying it.
+pub fn claimed_key(headers: &mut HeaderMap) -> Option<KeyId> {
+    promote_api_key_header(headers);
+    secret::parse(bearer(headers)?).map(|(id, _)| id)
+}
+
 fn bearer(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
@@ -311,8 +317,6 @@ fn credentials(parts: &Parts, is_relayed: bool) -> Credentials<'_> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use std::collections::BTreeSet;
-
-    use ratequeue_limiter::KeyId;
 
     use super::*;
 

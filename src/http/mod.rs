@@ -7,6 +7,7 @@
 
 mod audit;
 mod auth;
+mod batch_response;
 mod body;
 pub mod conn;
 mod convert;

@@ -128,3 +128,24 @@ async fn a_client_that_dies_before_its_batch_response_holds_nothing() {
     wait_for_held(2, US, 0).await;
     cluster.node(3).signal(Signal::CONT);
 }
+
+#[tokio::test]
+async fn the_retry_of_a_relayed_batch_gets_the_lease_of_its_cancelled_attempt() {
+    let _machine = MachineLock::shared();
+    let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
+    cluster
+        .at(1)
+        .put("/v1/resources/r", json!({"placement": US, "limits": concurrency(1)}))
+        .await
+        .is(201);
+    let body = json!({"items": [{"resource": "r", "key": "once", "ttl_ms": 600_000}]});
+    let send = || cluster.at(1).post("/v1/acquire:batch", body.clone());
+
+    cluster.node(2).suspend();
+    assert!(tokio::time::timeout(Duration::from_millis(200), send()).await.is_err());
+    cluster.node(2).signal(Signal::CONT);
+    let lease = send().await.body["items"][0].take();
+    assert_eq!(lease["status"], 200, "{lease}");
+    let held = cluster.at(2).leases("r", "held").await;
+    assert_eq!(held.iter().map(|it| &it["id"]).collect::<Vec<_>>(), [&lease["id"]]);
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ratequeue_limiter::Reply;
-use ratequeue_raft::caps::ADDRESS_BYTES_MAX;
+use ratequeue_raft::caps::{ADDRESS_BYTES_MAX, TRANSFER_TIMEOUT};
 use ratequeue_raft::{Address, ChangeError, Group, NodeRole, VoterChange};
 use ratequeue_storage::SpaceProbe;
 use tokio::task::JoinSet;
@@ -86,6 +86,30 @@ async fn a_leader_keeps_its_term_if_the_target_does_not_catch_up() {
     let result = group.transfer_leadership(Some(target)).await;
     assert!(matches!(result, Err(ChangeError::NotTaken { .. })), "{result:?}");
     assert_eq!((group.is_leader(), group.status().term), (true, term));
+    acquired(group, acquire("api", "after")).await;
+}
+
+#[tokio::test]
+async fn a_leader_serves_again_soon_if_the_target_dies_while_entries_are_held_back() {
+    let cluster = start_three_nodes().await;
+    cluster.wait_for_convergence().await;
+    let leader = cluster.leader().await;
+    let (group, target) = (cluster.group(leader), cluster.followers(leader)[0]);
+    // The target needs about 200 ms for the first entry, and far longer for the others.
+    cluster.network.set_bandwidth(target, 800);
+    let first = cluster.submit(put("api", 1)).await.index;
+    let dies = async {
+        let further = (0..200).map(|nth| acquire("api", &format!("{nth:064}"))).collect();
+        group.submit_all(further).await;
+        let matched = || group.status().progress[&target].matched;
+        eventually("the target has the first entry", || (matched() >= Some(first)).then_some(()))
+            .await;
+        cluster.network.isolate(target, cluster.nodes());
+    };
+
+    let (result, ()) = tokio::join!(biased; group.transfer_leadership(Some(target)), dies);
+    let Err(ChangeError::NotTaken { within, .. }) = result else { panic!("{result:?}") };
+    assert!(within < TRANSFER_TIMEOUT, "the transfer ran into its timeout: {within:?}");
     acquired(group, acquire("api", "after")).await;
 }
 

@@ -10,19 +10,22 @@ use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use futures::FutureExt;
 use ratequeue_api::header::IDEMPOTENCY_KEY;
 use ratequeue_limiter::RequestId;
 use tokio::net::TcpStream;
 
-use crate::auth::secret;
-use crate::http::extract::unquote;
+use crate::http::auth;
+use crate::http::extract::RequestKey;
 use crate::node::overload::{Attempt, Flow};
 use crate::service::{Caller, Service};
 
 /// A connection is read after this long at the latest. The clients give up on an attempt after 4 s.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The bytes of a request that are looked at.
+/// The bytes and the headers of a request that are looked at.
 const PEEK_BYTES: usize = 2_048;
+const HEADERS_MAX: usize = 32;
 
 /// A request extension: the request's connection has had a turn.
 #[derive(Debug, Clone, Copy)]
@@ -43,40 +46,70 @@ pub async fn wait(
 ) -> Result<Option<HasWaited>, GaveUp> {
     let mut first = [0; PEEK_BYTES];
     let count = stream.peek(&mut first).await.map_err(|_| GaveUp)?;
-    let first = String::from_utf8_lossy(first.get(..count).unwrap_or_default());
-    let (request, turns) = (request_id(&first), service.turns());
-    let is_known = || request.as_ref().is_some_and(|request| service.has_lease_for(request));
-    let waited = async {
-        let path = acquire_path(&first).filter(|_| !is_known())?.into();
-        let attempt = Attempt { request: request.as_ref(), has_token: false };
-        let mut turn = turns.ask(Flow::Connections { from, path }, 1, attempt);
+    let first = first.get(..count).unwrap_or_default();
+    let waited = async |path: &str, request: Option<RequestId>| {
+        let (turns, attempt) =
+            (service.turns(), Attempt { request: request.as_ref(), has_token: false });
+        let mut turn = turns.ask(Flow::Connections { from, path: path.into() }, 1, attempt);
         turns.report.delayed.fetch_add(u64::from(turn.must_wait()), Relaxed);
         turn.wait(WAIT_MAX).await.then_some(HasWaited)
     };
-    tokio::select! {
-        biased;
-        () = closed(stream) => Err(GaveUp),
-        waited = waited => Ok(waited),
+    match Start::of(first) {
+        Start::Acquire { path, request }
+            if !request.as_ref().is_some_and(|it| service.has_lease_for(it)) =>
+        {
+            tokio::select! {
+                biased;
+                () = closed(stream) => Err(GaveUp),
+                waited = waited(path, request) => Ok(waited),
+            }
+        }
+        Start::NotHttp if closed(stream).now_or_never().is_some() => Err(GaveUp),
+        Start::Acquire { .. } | Start::OtherRequest | Start::NotHttp => Ok(None),
     }
 }
 
-/// Returns the path if this text begins an acquire, or a batch that cannot have a poll. This only orders
-/// the work: the request is parsed and checked later.
-fn acquire_path(first: &str) -> Option<&str> {
-    let path = first.strip_prefix("POST ")?.split(' ').next()?;
-    let is_zero = |rest: &str| rest.trim_start_matches([':', ' ']).starts_with('0');
-    let never_waits = || first.split("\"wait_ms\"").skip(1).all(is_zero);
-    (path.ends_with("/acquire") || (path.ends_with("/acquire:batch") && never_waits()))
-        .then_some(path)
+/// The first bytes of a connection. They only order the work: the request is checked later.
+#[derive(Debug, PartialEq, Eq)]
+enum Start<'a> {
+    /// An acquire, or a batch that cannot have a poll. It has this id if its API key is valid.
+    Acquire {
+        path: &'a str,
+        request: Option<RequestId>,
+    },
+    OtherRequest,
+    /// Usually a TLS handshake.
+    NotHttp,
 }
 
-/// Returns the id that the request will have if its API key is valid.
-fn request_id(first: &str) -> Option<RequestId> {
-    let headers = || first.lines().skip(1).map_while(|line| line.split_once(':'));
-    let (_, key) = headers().find(|(name, _)| name.eq_ignore_ascii_case(IDEMPOTENCY_KEY))?;
-    let api_key = headers().find_map(|(_, value)| secret::parse(value.split_whitespace().last()?));
-    let caller = Caller::Unrestricted(api_key.map(|(id, _)| id));
-    Some(caller.name_request(&RequestId::new(unquote(key.trim())).ok()?))
+impl<'a> Start<'a> {
+    fn of(first: &'a [u8]) -> Self {
+        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+        let mut head = httparse::Request::new(&mut headers);
+        // The fields are set as far as the bytes go.
+        let _ = head.parse(first);
+        let (Some(method), Some(path)) = (head.method, head.path) else { return Self::NotHttp };
+        let is_zero = |rest: &str| rest.trim_start_matches([':', ' ']).starts_with('0');
+        let never_waits =
+            || String::from_utf8_lossy(first).split("\"wait_ms\"").skip(1).all(is_zero);
+        let is_acquire =
+            path.ends_with("/acquire") || (path.ends_with("/acquire:batch") && never_waits());
+        if method == "POST" && is_acquire {
+            Self::Acquire { path, request: request_id(head.headers) }
+        } else {
+            Self::OtherRequest
+        }
+    }
+}
+
+fn request_id(headers: &[httparse::Header<'_>]) -> Option<RequestId> {
+    let parse = |it: &httparse::Header<'_>| {
+        Some((HeaderName::try_from(it.name).ok()?, HeaderValue::from_bytes(it.value).ok()?))
+    };
+    let mut headers: HeaderMap = headers.iter().filter_map(parse).collect();
+    let RequestKey(key) =
+        RequestKey::of(&headers).ok().filter(|_| headers.contains_key(IDEMPOTENCY_KEY))?;
+    Some(Caller::Unrestricted(auth::claimed_key(&mut headers)).name_request(&key))
 }
 
 /// Resolves when the client has closed the connection, even if its data is still unread.
@@ -97,18 +130,28 @@ mod tests {
     use ratequeue_limiter::KeyId;
 
     use super::*;
+    use crate::auth::secret;
+
+    fn acquire_path(first: &str) -> Option<&str> {
+        if let Start::Acquire { path, .. } = Start::of(first.as_bytes()) {
+            Some(path)
+        } else {
+            None
+        }
+    }
 
     #[test]
     fn a_request_id_is_scoped_to_the_api_key() {
         let (key, _) = secret::generate(KeyId(7));
         let id = |headers: &str| {
-            let id = request_id(&format!("POST /v1/acquire HTTP/1.1\r\n{headers}\r\n{{}}"));
-            id.map(|id| id.to_string())
+            let first = format!("POST /v1/acquire HTTP/1.1\r\n{headers}");
+            let Start::Acquire { request, .. } = Start::of(first.as_bytes()) else { panic!() };
+            request.map(|id| id.to_string())
         };
         assert_eq!(id("Host: a:1\r\n"), None);
-        assert_eq!(id("Idempotency-Key: \"a\"\r\n").unwrap(), "a");
+        assert_eq!(id("Idempotency-Key: \"a\"\r\nCut-Of").unwrap(), "a");
         for name in ["Authorization: Bearer", "x-api-key:"] {
-            let headers = format!("idempotency-key: a\r\n{name} {}\r\n", key.expose());
+            let headers = format!("idempotency-key: a\r\n{name} {}\r\n\r\n{{}}", key.expose());
             assert_eq!(id(&headers).unwrap(), "0000000000000007:a");
         }
     }
@@ -133,7 +176,8 @@ mod tests {
             "POST /v1/leases/eu.1/release HTTP/1.1\r\n",
             "POST /v1/release:batch HTTP/1.1\r\n",
         ] {
-            assert_eq!(acquire_path(other), None, "{other}");
+            let expected = if other.len() < 4 { Start::NotHttp } else { Start::OtherRequest };
+            assert_eq!(Start::of(other.as_bytes()), expected, "{other}");
         }
     }
 }

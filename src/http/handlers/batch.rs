@@ -13,21 +13,19 @@ use ratequeue_api::feedback::ReleaseItemOptions;
 use ratequeue_api::path::segment;
 use ratequeue_api::{LeaseDetail, ReleasedDetail};
 use ratequeue_limiter::caps::REQUEST_ID_LEN_MAX;
-use ratequeue_limiter::{Quotas, RequestId, ResourceName};
-use serde::Serialize;
+use ratequeue_limiter::{RequestId, ResourceName};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
-use serde_json::{Map, Value};
 
 use super::{acquire, leases};
 use crate::auth::Traffic;
+use crate::http::batch_response::BatchResponse;
+use crate::http::convert;
 use crate::http::extract::{BufferedRequest, Json, LeasePath, unquote};
 use crate::http::grant::status_and_body;
 use crate::http::problem::Failure;
-use crate::http::response::{self, NamedLeader, json_response};
-use crate::http::text::Text;
-use crate::http::{convert, rate_limit, relayed};
-use crate::service::{AcquireItem, Attempt, Routed, Service};
+use crate::node::overload::Flow;
+use crate::service::{AcquireItem, Acquired, Attempt, Service};
 
 /// The longest suffix that an item adds to the idempotency key of its batch.
 const ITEM_SUFFIX_LEN: usize = "#255".len();
@@ -48,11 +46,15 @@ pub async fn acquire(
     let batch = Arc::new(request);
     count_first_item(&service, &batch)?;
     let validate = |slot: &mut Slot, body| acquire_item(&service, &batch, slot, body);
-    let (slots, items) = parse(&service, &batch, validate).await?;
-    let results = service.acquire_all(items.into()).await;
-    Ok(batch_response(&service, slots, results, |it, group| {
-        (status_and_body(&it, group), it.quotas)
-    }))
+    let (mut response, indexes, items) =
+        parse(&service, &batch, validate, |item| Some(item.flow())).await?;
+    let respond = |at, result: Attempt<Acquired>| {
+        let Some(index) = indexes.get(at) else { return };
+        let render = |it: Acquired, group: &str| (status_and_body(&it, group), it.quotas);
+        response.set(*index, result.map_err(Failure::from), render);
+    };
+    service.acquire_all(items.into(), respond).await;
+    Ok(response.finish())
 }
 
 /// Counts a batch against its API key's rate, unless its first item polls a live lease.
@@ -126,7 +128,7 @@ pub async fn release(
 ) -> Result<Response, Failure> {
     let batch = Arc::new(request);
     let mut key_slots = Vec::new();
-    let (slots, items) = parse(&service, &batch, |slot, item: ReleaseItemOptions| {
+    let validate = |slot: &mut Slot, item: ReleaseItemOptions| {
         let (id, body) = item.into_parts();
         let lease = LeasePath::of(&id)?;
         if !slot.is_admitted() {
@@ -135,22 +137,22 @@ pub async fn release(
         let path = move || format!("/v1/leases/{}/release", segment(&id));
         let context = batch.item_context(&slot.key, false, path, body.clone());
         leases::release_item(lease, body, context)
-    })
-    .await?;
+    };
+    let (mut response, indexes, items) = parse(&service, &batch, validate, |_| None).await?;
 
-    let results = service.release(&items).await;
     let render =
         |released, group: &str| ((StatusCode::OK, convert::released(released, group)), None);
-    Ok(batch_response(&service, slots, results, render))
+    for (index, result) in indexes.into_iter().zip(service.release(&items).await) {
+        response.set(index, result.map_err(Failure::from), render);
+    }
+    Ok(response.finish())
 }
 
-/// An item's position in the response.
+/// An item's position in the batch.
 struct Slot {
     index: usize,
     /// The idempotency key that a problem reports.
     key: String,
-    /// Set if the item was rejected before it reached the service.
-    rejected: Option<Failure>,
 }
 
 impl Slot {
@@ -160,12 +162,14 @@ impl Slot {
     }
 }
 
-/// Parses a batch into a slot for every item, and the items that `validate` accepts.
-async fn parse<B: DeserializeOwned, T>(
-    service: &Service,
+/// Parses a batch. Returns its response so far, and the items that `validate` accepts with their
+/// positions.
+async fn parse<'a, B: DeserializeOwned, T: Sync>(
+    service: &'a Service,
     batch: &BufferedRequest,
     mut validate: impl FnMut(&mut Slot, B) -> Result<T, Failure>,
-) -> Result<(Vec<Slot>, Vec<T>), Failure> {
+    flow_of: fn(&T) -> Option<Flow>,
+) -> Result<(BatchResponse<'a>, Vec<usize>, Vec<T>), Failure> {
     let Batch { items }: Batch<Box<RawValue>> = batch.json()?;
     if items.len() > BATCH_ITEMS_MAX {
         let count = items.len();
@@ -179,92 +183,19 @@ async fn parse<B: DeserializeOwned, T>(
         return Err(Failure::bad_request(detail));
     }
 
-    let (mut slots, mut valid) = (Vec::new(), Vec::new());
+    let (mut response, mut indexes, mut valid) = (BatchResponse::new(service), vec![], vec![]);
     for (index, text) in items.iter().enumerate() {
-        let mut slot = Slot { index, key: format!("{}#{index}", batch.key()), rejected: None };
-        match Json::parse(text.get().as_bytes()).and_then(|Json(body)| validate(&mut slot, body)) {
-            Ok(item) => valid.push(item),
-            Err(failure) => slot.rejected = Some(failure),
-        }
-        slots.push(slot);
-        service.turns().yield_between_slices(slots.len()).await;
-    }
-    Ok((slots, valid))
-}
-
-#[derive(Serialize)]
-#[serde(untagged)]
-enum ItemResponse<B> {
-    Local {
-        #[serde(flatten)]
-        outcome: Outcome<B>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        ratelimit: Option<Arc<str>>,
-    },
-    /// Kept as JSON, because the other region may run a version with more fields.
-    Relayed(Map<String, Value>),
-}
-
-/// Formats the field `ratelimit`, once for consecutive items that share their quotas.
-#[derive(Default)]
-struct RateLimitField(Option<(Arc<Quotas>, Arc<str>)>);
-
-impl RateLimitField {
-    fn of(&mut self, quotas: Arc<Quotas>) -> Arc<str> {
-        self.0.take_if(|(last, _)| !Arc::ptr_eq(last, &quotas));
-        let (_, text) = self.0.get_or_insert_with(|| {
-            let header = rate_limit::remaining(&mut Text::new(), &quotas);
-            (quotas, String::from_utf8_lossy(&header).into())
-        });
-        Arc::clone(text)
-    }
-}
-
-/// Builds the response. `results` has one entry for each slot that was not rejected, and `render`
-/// returns the status and body of a local result, and its remaining quota.
-fn batch_response<T, B: Serialize>(
-    service: &Service,
-    slots: Vec<Slot>,
-    results: Vec<Attempt<T>>,
-    render: impl Fn(T, &str) -> ((StatusCode, B), Option<Arc<Quotas>>),
-) -> Response {
-    let mut results = results.into_iter().map(|result| result.map_err(Failure::from));
-    let (mut leaders, mut field) = (Vec::new(), RateLimitField::default());
-    let mut local = |outcome, quotas: Option<_>| ItemResponse::Local {
-        outcome,
-        ratelimit: quotas.map(|quotas| field.of(quotas)),
-    };
-    let items = slots.into_iter().map(|Slot { key, rejected, .. }| {
-        let result = rejected.map(Err).or_else(|| results.next());
-        let result = result.unwrap_or_else(|| Err(Failure::unknown_outcome()));
-        leaders.push(leader(service, &result));
-        let item = result.and_then(|routed| match routed {
-            Routed::Local(decided) => {
-                let ((status, answer), quotas) = render(decided.value, decided.group.name());
-                Ok(local(Outcome::Done { status: status.as_u16(), answer }, quotas))
+        let mut slot = Slot { index, key: format!("{}#{index}", batch.key()) };
+        let item = Json::parse(text.get().as_bytes()).and_then(|Json(it)| validate(&mut slot, it));
+        response.push(slot.key);
+        match item {
+            Ok(item) => {
+                indexes.push(index);
+                valid.push(item);
             }
-            Routed::Relayed(reply) => relayed::batch_item(reply).map(ItemResponse::Relayed),
-        });
-        item.unwrap_or_else(|mut failure| {
-            let quotas = failure.quotas.take();
-            local(Outcome::Failed(failure.into_problem(key)), quotas)
-        })
-    });
-
-    let mut response = json_response(&Batch { items: items.collect::<Vec<_>>() });
-    // The response names a leader only if all items agree on it.
-    leaders.dedup();
-    let leader = leaders.pop().flatten().filter(|_| leaders.is_empty());
-    response.extensions_mut().insert(NamedLeader(leader));
-    response
-}
-
-fn leader<T>(service: &Service, result: &Result<Routed<T>, Failure>) -> Option<String> {
-    match result {
-        Ok(Routed::Local(decided)) => {
-            service.leader_url(Some(decided.contact.as_ref().unwrap_or(&decided.group)))
+            Err(failure) => response.fail(index, failure),
         }
-        Ok(Routed::Relayed(reply)) => relayed::leader(reply),
-        Err(failure) => response::leader(service, failure.status(), failure.group.as_ref()),
+        service.turns().yield_between_slices(index + 1, || flow_of(valid.first()?)).await;
     }
+    Ok((response, indexes, valid))
 }

@@ -7,7 +7,8 @@
 //! - The request threads are behind. The [`watch`] notices that, and a [`throttle`] then gives out
 //!   only as many turns as those threads can serve.
 //! - Many acquires are undecided, and most acquires of this [`Flow`] are being rejected. The flow may
-//!   then have only one batch's worth undecided. The relayed items of batches are held in the same way.
+//!   then have only one batch's worth undecided, and its work [gives way](Turns::give_way) to all other
+//!   work. The relayed items of batches are held in the same way.
 //!
 //! For example, a node can serve 100 acquires a second. One lane sends 500, and another sends 10. The
 //! second lane is served at once, and the first gets the other 90. Its remaining requests wait here,
@@ -48,7 +49,7 @@ const WINDOW: u32 = 32;
 /// The window grows by its own size for each such time that a commit needs at least.
 const WINDOW_INTERVAL: Duration = Duration::from_millis(10);
 /// The items of a batch that are handled in one piece while the queue is in use.
-pub const SLICE_ITEMS: usize = 16;
+pub const SLICE_ITEMS: usize = ITEMS_PER_TOKEN;
 /// The number of events, or the cost of requests, between two checks for a backlog.
 const WATCH_EVERY: u32 = 32;
 
@@ -57,6 +58,8 @@ const WATCH_EVERY: u32 = 32;
 pub struct Turns {
     pub report: OverloadReport,
     queue: Mutex<Queue>,
+    /// Lets the flows that repeat continue one slice at a time.
+    repeating: tokio::sync::Mutex<()>,
     /// Copies of the queue's state, so that a request without a backlog takes no lock.
     is_engaged: AtomicBool,
     is_throttled: AtomicBool,
@@ -89,10 +92,23 @@ impl Turns {
 
     /// Lets other requests run after each slice of a batch, whose `done` items have been handled.
     /// Otherwise they would wait for a whole batch at each of their steps.
-    pub async fn yield_between_slices(&self, done: usize) {
-        if done.is_multiple_of(SLICE_ITEMS) && self.is_engaged() {
+    pub async fn yield_between_slices(&self, done: usize, flow: impl FnOnce() -> Option<Flow>) {
+        if done.is_multiple_of(SLICE_ITEMS) && self.is_engaged() && !self.give_way(flow).await {
             tokio::task::yield_now().await;
         }
+    }
+
+    /// If the flow repeats, waits until all other work that is ready has run, and returns true. However
+    /// many requests wait here, only one continues before the sockets are polled again.
+    pub async fn give_way(&self, flow: impl FnOnce() -> Option<Flow>) -> bool {
+        let repeats = self.is_engaged() && flow().is_some_and(|it| self.queue.lock().repeats(&it));
+        if repeats {
+            // The threads are not idle, so the flow's window must not widen.
+            self.events.fetch_add(1, Relaxed);
+            let _alone = Box::pin(self.repeating.lock()).await;
+            tokio::task::yield_now().await;
+        }
+        repeats
     }
 
     /// Asks for a turn for a request with `items` acquires.
@@ -160,9 +176,9 @@ impl Turn<'_> {
         tokio::time::timeout(timeout, start).await.is_ok()
     }
 
-    /// Ends the turn with the decisions on its acquires. `commit_time` returns the time that the disk
-    /// and the network need for a commit.
-    pub fn finish(self, accepted: u32, rejected: u32, commit_time: impl FnOnce() -> Duration) {
+    /// Counts decisions on the request's acquires. `commit_time` returns the time that the disk and the
+    /// network need for a commit.
+    pub fn count(&self, accepted: u32, rejected: u32, commit_time: impl FnOnce() -> Duration) {
         let window =
             (rejected > accepted).then(|| self.turns.window_under_backlog(commit_time)).flatten();
         if window.is_none() && self.arrival.is_none() {

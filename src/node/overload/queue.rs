@@ -75,11 +75,15 @@ impl Line {
         next.map(|(arrival, waiter)| (*arrival, waiter.cost))
     }
 
-    fn has_room(&self, cost: u32) -> bool {
+    /// Returns the most undecided cost, if the flow repeats.
+    fn window(&self) -> Option<u64> {
         let repeats = self.repeats.filter(|repeats| repeats.surplus >= REJECTIONS_MIN);
-        let window = repeats.map(|repeats| u64::from(repeats.window) << self.doublings);
+        repeats.map(|repeats| u64::from(repeats.window) << self.doublings)
+    }
+
+    fn has_room(&self, cost: u32) -> bool {
         self.undecided == 0
-            || window.is_none_or(|window| u64::from(self.undecided + cost) <= window)
+            || self.window().is_none_or(|window| u64::from(self.undecided + cost) <= window)
     }
 
     fn ready(&self) -> Option<(Arrival, u32)> {
@@ -91,7 +95,7 @@ impl Line {
     }
 }
 
-/// What is known of a request's past.
+/// Relates a request to its earlier attempts, and to its connection's turn.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Attempt<'a> {
     /// Set if the client may send the request again.
@@ -131,6 +135,10 @@ impl Queue {
     /// Returns true if the requests of this flow must enter the queue.
     pub fn applies_to(&self, flow: &Flow) -> bool {
         self.throttle.is_some() || self.lines.contains_key(flow)
+    }
+
+    pub fn repeats(&self, flow: &Flow) -> bool {
+        self.lines.get(flow).is_some_and(|line| line.window().is_some())
     }
 
     pub fn has_waiters(&self) -> bool {
@@ -261,7 +269,7 @@ impl Queue {
         }
     }
 
-    /// Returns the flow with the most waiting work, and the arrival of its requests.
+    /// Returns the flow with the most waiting work, and the number of its requests.
     pub fn heaviest(&self) -> Option<(Flow, usize)> {
         let cost = |line: &Line| line.waiters.values().map(|it| u64::from(it.cost)).sum::<u64>();
         let (flow, line) = self.lines.iter().max_by_key(|(flow, line)| (cost(line), *flow))?;

@@ -153,7 +153,7 @@ async fn only_rejections_under_a_backlog_hold_a_flow_to_one_batch() {
         let ask = |lane| turns.ask(flow(0, 0, lane), 256, NEW);
         for turn in (0..batches).map(|_| ask(0)).collect::<Vec<_>>() {
             assert!(!turn.must_wait());
-            turn.finish(256 - rejected, rejected, || commit_time);
+            turn.count(256 - rejected, rejected, || commit_time);
         }
 
         let (first, mut second, others) = (ask(0), ask(0), [ask(1), ask(1)]);
@@ -162,6 +162,26 @@ async fn only_rejections_under_a_backlog_hold_a_flow_to_one_batch() {
         drop(first);
         assert_eq!(second.wait(Duration::ZERO).now_or_never(), Some(true));
     }
+}
+
+#[tokio::test]
+async fn the_batches_of_a_retry_loop_together_get_one_slice_for_each_step_of_another_request() {
+    const STEPS: usize = 20;
+    let (turns, slices) = (Arc::<Turns>::default(), Arc::<AtomicU32>::default());
+    turns.with_queue(|queue, now| queue.hold(&flow(0, 0, 0), WINDOW, now));
+    for _ in 0..16 {
+        let (turns, slices) = (Arc::clone(&turns), Arc::clone(&slices));
+        tokio::spawn(async move {
+            while turns.give_way(|| Some(flow(0, 0, 0))).await {
+                slices.fetch_add(1, Relaxed);
+            }
+        });
+    }
+    for done in 1..=STEPS * SLICE_ITEMS {
+        turns.yield_between_slices(done, || Some(flow(0, 0, 1))).await;
+    }
+    let slices = usize::try_from(slices.load(Relaxed)).unwrap();
+    assert!((STEPS / 2..=STEPS + 1).contains(&slices), "{slices} slices");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use ratequeue_limiter::{Acquire, LeaseView, Load, Phase};
 use ratequeue_raft::{Group, SubmitError};
 
-use super::pending::{PendingItem, PendingLease, SEND_DELAY_MAX};
+use super::pending::{Indexed, PendingItem, PendingLease, SEND_DELAY_MAX};
 use super::quotas::QuotaReader;
 use super::{AcquireItem, Acquired};
 use crate::node::peer_calls::Verdict;
@@ -22,11 +22,15 @@ pub const REFRESHES_MAX: u8 = 3;
 impl Service {
     /// Checks the results again that went stale, as after a stall or while they waited for the other
     /// items. Returns when none is stale.
-    pub(super) async fn refresh_stale(&self, items: &[AcquireItem], pending: &mut [PendingItem]) {
-        while pending.iter().any(|pending| self.is_stale(pending)) {
-            let stale = items.iter().zip(&mut *pending).filter(|(_, it)| self.is_stale(it));
-            let refreshing: Vec<_> =
-                stale.map(|(item, it)| Box::pin(self.refresh(item, it))).collect();
+    pub(super) async fn refresh_stale(&self, items: &[AcquireItem], results: &mut [Indexed]) {
+        loop {
+            let stale = results.iter_mut().filter(|(_, pending)| self.is_stale(pending));
+            let refreshing: Vec<_> = stale
+                .filter_map(|(at, pending)| Some(Box::pin(self.refresh(items.get(*at)?, pending))))
+                .collect();
+            if refreshing.is_empty() {
+                return;
+            }
             join_all(refreshing).await;
         }
     }

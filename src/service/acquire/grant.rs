@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::AcquireItem;
-use super::pending::{PendingItem, PendingLease, SEND_DELAY_MAX};
+use super::pending::{Indexed, PendingItem, PendingLease, SEND_DELAY_MAX};
 use crate::service::copies::{missing_copy, why_missing};
 use crate::service::disconnect::DisconnectGuard;
 use crate::service::error::{Cause, ServiceError};
@@ -46,7 +46,7 @@ impl Service {
         &self,
         items: &Arc<[AcquireItem]>,
         at: usize,
-    ) -> impl Future<Output = Option<(usize, PendingItem)>> + use<> {
+    ) -> impl Future<Output = Option<Indexed>> + use<> {
         let (service, items) = (self.clone(), Arc::clone(items));
         let (connected, mut disconnected) = oneshot::channel::<()>();
         let task = tokio::spawn(async move {
@@ -56,11 +56,15 @@ impl Service {
                 _ = &mut disconnected => return None,
                 turn = service.take_relay_turn(item) => turn,
             };
-            tokio::select! {
+            let pending = tokio::select! {
                 biased;
-                pending = service.await_grant(item, None) => Some((at, pending)),
-                _ = disconnected, if item.context.can_retry => None,
+                pending = service.await_grant(item, None) => pending,
+                _ = disconnected, if item.context.can_retry => return None,
+            };
+            if pending.is_rejected() {
+                service.give_way(item).await;
             }
+            Some((at, pending))
         });
         async move {
             let _connected = connected;

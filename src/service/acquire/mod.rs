@@ -17,7 +17,7 @@
 //!
 //! - A guard is responsible for each lease until step 4, so dropping a request at any `await` counts
 //!   as a disconnect.
-//! - Nothing waits between the last check of a result and the response.
+//! - Nothing waits between the last check of a lease and the response.
 
 mod deliver;
 mod grant;
@@ -30,7 +30,6 @@ use std::slice;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use parking_lot::Mutex;
 use ratequeue_limiter::{Acquire, LeaseView, Quotas};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -41,7 +40,7 @@ use super::{RequestContext, Service};
 use crate::auth::KeySlot;
 use crate::node::overload::SLICE_ITEMS;
 pub(super) use deliver::REFRESHES_MAX;
-use pending::{PendingItem, catch_up};
+use pending::{Indexed, catch_up};
 use quotas::QuotaReader;
 use start::{InFlight, Start, Submitted};
 use turn::Admission;
@@ -73,85 +72,90 @@ impl Service {
     /// The acquire was rejected, or its group is unavailable.
     pub async fn acquire(&self, item: &AcquireItem) -> Attempt<Acquired> {
         let mut admission = self.take_turn(slice::from_ref(item)).await;
-        let submitted = match self.start(item, &admission) {
-            Start::Done(pending) => Submitted::Granted(pending),
+        // Step 3 is boxed to keep the future of an immediate grant small.
+        let pending = match self.start(item, &admission) {
+            Start::Done(pending) => pending,
             Start::Local(member, group) => {
                 let submitted = item.submit(member, group).await;
-                admission.count(&submitted);
-                submitted
+                self.count_decisions(&admission, [&submitted]);
+                match submitted {
+                    Submitted::Granted(pending) => pending,
+                    Submitted::Rejected(guard) => {
+                        Box::pin(self.give_way(item)).await;
+                        admission.end();
+                        Box::pin(self.await_grant(item, Some(guard))).await
+                    }
+                    Submitted::Unfinished(guard) => {
+                        admission.end();
+                        Box::pin(self.await_grant(item, guard)).await
+                    }
+                }
             }
-            Start::Unrouted => Submitted::Unfinished(None),
+            Start::Unrouted => Box::pin(self.await_routed(item, &mut admission)).await,
         };
-        self.end_turn(admission);
-        let mut pending = match submitted {
-            Submitted::Granted(pending) => pending,
-            // Step 3 is boxed to keep the future of an immediate grant small.
-            Submitted::Unfinished(guard) => Box::pin(self.await_grant(item, guard)).await,
-            Submitted::Rejected(guard) => Box::pin(self.await_grant(item, Some(guard))).await,
-        };
-        catch_up(slice::from_ref(&pending)).await;
-        self.refresh_stale(slice::from_ref(item), slice::from_mut(&mut pending)).await;
+        admission.end();
+        let mut results = [(0, pending)];
+        catch_up(&results).await;
+        self.refresh_stale(slice::from_ref(item), &mut results).await;
+        let [(_, pending)] = results;
         self.deliver(item, pending, &mut QuotaReader::default())
     }
 
-    /// As [`Service::acquire`] for each item. Returns the results in the same order.
-    pub async fn acquire_all(&self, items: Arc<[AcquireItem]>) -> Vec<Attempt<Acquired>> {
-        let admission = self.take_turn(&items).await;
+    /// As [`Service::acquire`] for each item. Calls `respond` with each item's position and result, in
+    /// any order. It omits an item whose task has panicked.
+    pub async fn acquire_all(
+        &self,
+        items: Arc<[AcquireItem]>,
+        mut respond: impl FnMut(usize, Attempt<Acquired>),
+    ) {
+        let mut admission = self.take_turn(&items).await;
         let mut results = Vec::with_capacity(items.len());
         let (mut batcher, mut unrouted) = (Batcher::new(), Vec::new());
         for (at, item) in items.iter().enumerate() {
-            results.push(match self.start(item, &admission) {
-                Start::Done(pending) => Some(pending),
-                Start::Local(member, group) => {
-                    item.add_to(&mut batcher, member, group, at);
-                    None
-                }
-                Start::Unrouted => {
-                    unrouted.push(self.spawn_await_grant(&items, at));
-                    None
-                }
-            });
-            self.node.turns.yield_between_slices(at + 1).await;
+            match self.start(item, &admission) {
+                Start::Done(pending) => results.push((at, pending)),
+                Start::Local(member, group) => item.add_to(&mut batcher, member, group, at),
+                Start::Unrouted => unrouted.push(self.spawn_await_grant(&items, at)),
+            }
+            self.yield_between_slices(&items, at + 1).await;
         }
 
         let frames = batcher.submit(InFlight::on_decision);
-        let admission = Mutex::new(admission);
         let frames = frames.into_iter().map(|frame| self.await_frame(&items, frame, &admission));
-        let local = join_all(frames).await;
-        self.end_turn(admission.into_inner());
-        let routed = join_all(unrouted).await.into_iter().flatten();
-        for (at, pending) in local.into_iter().flatten().chain(routed) {
-            if let Some(result) = results.get_mut(at) {
-                *result = Some(pending);
-            }
-        }
+        results.extend(join_all(frames).await.into_iter().flatten());
+        admission.end();
+        results.extend(join_all(unrouted).await.into_iter().flatten());
+        catch_up(&results).await;
 
-        // A result is missing only if its task has panicked.
-        let mut pending: Vec<_> =
-            results.into_iter().map(|result| result.unwrap_or_else(PendingItem::unknown)).collect();
-        catch_up(&pending).await;
-        self.refresh_stale(&items, &mut pending).await;
+        let mut deliver = |(at, pending): Indexed, reader: &mut _| {
+            let Some(item) = items.get(at) else { return };
+            respond(at, self.deliver(item, pending, reader));
+        };
+        // A rejection cannot go stale, so other requests may run between these.
+        let rejected: Vec<_> =
+            results.extract_if(.., |(_, pending)| pending.is_rejected()).collect();
         let mut reader = QuotaReader::default();
-        items
-            .iter()
-            .zip(pending)
-            .map(|(item, pending)| self.deliver(item, pending, &mut reader))
-            .collect()
+        for (done, rejection) in (1..).zip(rejected) {
+            deliver(rejection, &mut reader);
+            self.yield_between_slices(&items, done).await;
+        }
+        self.refresh_stale(&items, &mut results).await;
+        let mut reader = QuotaReader::default();
+        results.into_iter().for_each(|result| deliver(result, &mut reader));
     }
 
-    /// Waits for the decisions of one group, and for the grants of its unfinished items. Returns
-    /// each result with its position in `items`.
+    /// Waits for the decisions of one group, and for the grants of its unfinished items.
     async fn await_frame(
         &self,
         items: &[AcquireItem],
         frame: JoinHandle<Vec<(usize, Submitted)>>,
-        admission: &Mutex<Admission<'_>>,
-    ) -> Vec<(usize, PendingItem)> {
+        admission: &Admission<'_>,
+    ) -> Vec<Indexed> {
         let decided = frame.await.unwrap_or_default();
+        self.count_decisions(admission, decided.iter().map(|(_, submitted)| submitted));
         let mut done = Vec::with_capacity(decided.len());
         let (mut unfinished, mut rejected) = (Vec::new(), Vec::new());
         for (at, submitted) in decided {
-            admission.lock().count(&submitted);
             let finish = |guard| {
                 let item = items.get(at)?;
                 Some(Box::pin(async move { (at, self.await_grant(item, guard).await) }))
@@ -168,7 +172,7 @@ impl Service {
             let (mut rest, mut results) = (rejected.into_iter(), Vec::new());
             while rest.len() > 0 {
                 results.extend(join_all(rest.by_ref().take(slice_items)).await);
-                self.node.turns.yield_between_slices(results.len()).await;
+                self.yield_between_slices(items, results.len()).await;
             }
             results
         };

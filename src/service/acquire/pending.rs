@@ -6,6 +6,7 @@ use ratequeue_limiter::{LeaseView, Phase};
 use ratequeue_raft::{Group, SubmitError};
 use tokio::time::{Instant, timeout_at};
 
+use crate::node::peer_calls::Verdict;
 use crate::service::disconnect::DisconnectGuard;
 use crate::service::relay::{RemoteLeaseGuard, whole_ms};
 use crate::service::router::Attempt;
@@ -56,6 +57,9 @@ pub struct PendingItem {
     pub refreshes: u8,
 }
 
+/// A result with the position of its item in the request.
+pub type Indexed = (usize, PendingItem);
+
 impl PendingItem {
     fn new(result: Attempt<PendingLease>) -> Self {
         Self { result, remote: None, refreshes: 0 }
@@ -77,6 +81,16 @@ impl PendingItem {
         Self::new(Err(error.into()))
     }
 
+    pub fn is_rejected(&self) -> bool {
+        match &self.result {
+            Ok(Routed::Local(_)) => false,
+            Ok(Routed::Relayed(reply)) => {
+                matches!(reply.verdict, Verdict::Refused | Verdict::NotFound)
+            }
+            Err(error) => error.is_refusal(),
+        }
+    }
+
     /// The group and the log index of a decision whose response reads the replica.
     fn decided_at(&self) -> Option<(&Group, u64)> {
         match &self.result {
@@ -88,10 +102,10 @@ impl PendingItem {
 }
 
 /// Waits for this node to apply the decisions, which a follower does a moment after the leader.
-pub fn catch_up(pending: &[PendingItem]) -> impl Future<Output = ()> + Send + use<> {
+pub fn catch_up(results: &[Indexed]) -> impl Future<Output = ()> + Send + use<> {
     // The last item usually has the highest index, so that the others need no check.
     let (mut checked, mut behind) = (None::<(&str, u64)>, Vec::new());
-    for (group, index) in pending.iter().rev().filter_map(PendingItem::decided_at) {
+    for (group, index) in results.iter().rev().filter_map(|(_, pending)| pending.decided_at()) {
         if checked.is_none_or(|(name, highest)| index > highest || name != group.name()) {
             checked = Some((group.name(), index));
             behind.extend((group.applied_index() < Some(index)).then(|| (group.clone(), index)));

@@ -9,6 +9,7 @@ use ratequeue_raft::Group;
 use tokio::time::Instant;
 
 use super::AcquireItem;
+use super::pending::PendingItem;
 use super::start::Submitted;
 use crate::config::GLOBAL;
 use crate::node::overload::{Attempt, Flow, Turn};
@@ -20,7 +21,7 @@ use crate::service::router::placement_of;
 const SHED_AFTER: Duration = Duration::from_millis(3_500);
 /// An acquire of another region that may be a poll goes on without a turn after this long.
 const RELAY_AFTER: Duration = Duration::from_secs(5);
-/// Any other acquire does after this long, before a gateway closes its connection.
+/// Any other acquire goes on without a turn after this long, before a gateway closes its connection.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The outcome of a request's wait for its turn.
@@ -29,21 +30,12 @@ pub struct Admission<'a> {
     turn: Option<Turn<'a>>,
     /// Set if the turn did not come in this time.
     waited_in_vain: Option<Duration>,
-    accepted: u32,
-    rejected: u32,
-    /// The group of the first rejection.
-    rejected_by: Option<Group>,
 }
 
 impl Admission<'_> {
-    /// Counts the decision on one item.
-    pub fn count(&mut self, submitted: &Submitted) {
-        if let Submitted::Rejected(guard) = submitted {
-            self.rejected += 1;
-            self.rejected_by.get_or_insert_with(|| guard.group.clone());
-        } else {
-            self.accepted += 1;
-        }
+    /// Ends the turn, if the request still has one.
+    pub fn end(&mut self) {
+        self.turn = None;
     }
 }
 
@@ -54,11 +46,11 @@ impl Service {
         self.wait_for_turn(items, items.first().is_some_and(|item| item.context.has_waited)).await
     }
 
-    /// Waits for the turn of a batch's item that must be relayed. It costs the other region as much as a
-    /// request, and this node cannot see that region's backlog, so it limits the items in flight.
+    /// Waits for the turn of a batch's item that needs the router, usually to be relayed. It costs as
+    /// much as a request, and this node cannot see the other region's backlog, so it limits the items in
+    /// flight.
     pub(super) async fn take_relay_turn(&self, item: &AcquireItem) -> Admission<'_> {
-        let commit_time = || self.node.member().map(|member| self.commit_time(&member.global));
-        self.node.turns.hold(&flow_of(item), || commit_time().unwrap_or_default());
+        self.node.turns.hold(&item.flow(), || self.relay_time());
         self.wait_for_turn(slice::from_ref(item), false).await
     }
 
@@ -69,7 +61,7 @@ impl Service {
             return Admission::default();
         }
         let request = first.context.can_retry.then_some(&first.acquire.request);
-        let mut turn = turns.ask(flow_of(first), items.len(), Attempt { request, has_token });
+        let mut turn = turns.ask(first.flow(), items.len(), Attempt { request, has_token });
         if turn.must_wait() {
             turns.report.delayed.fetch_add(items.len() as u64, Relaxed);
             let timeouts = items.iter().filter_map(|item| {
@@ -79,10 +71,10 @@ impl Service {
             let (timeout, began) = (timeouts.fold(WAIT_MAX, Duration::min), Instant::now());
             // Boxed to keep the common future small.
             if !Box::pin(turn.wait(timeout)).await {
-                return Admission { waited_in_vain: Some(began.elapsed()), ..Admission::default() };
+                return Admission { turn: None, waited_in_vain: Some(began.elapsed()) };
             }
         }
-        Admission { turn: Some(turn), ..Admission::default() }
+        Admission { turn: Some(turn), waited_in_vain: None }
     }
 
     /// Returns true, and counts it, if an item must be rejected because its turn has not come.
@@ -96,13 +88,53 @@ impl Service {
         is_shed
     }
 
-    /// Ends a request's turn, once the groups of this node have decided its items.
-    pub(super) fn end_turn(&self, admission: Admission<'_>) {
-        let Admission { turn: Some(turn), accepted, rejected, rejected_by, .. } = admission else {
-            return;
-        };
-        let commit_time = || rejected_by.map(|group| self.commit_time(&group)).unwrap_or_default();
-        turn.finish(accepted, rejected, commit_time);
+    /// Counts the decisions of one group on the items of a request.
+    pub(super) fn count_decisions<'a>(
+        &self,
+        admission: &Admission<'_>,
+        decisions: impl IntoIterator<Item = &'a Submitted>,
+    ) {
+        let Some(turn) = &admission.turn else { return };
+        let (mut accepted, mut rejected, mut group) = (0, 0, None);
+        for submitted in decisions {
+            if let Submitted::Rejected(guard) = submitted {
+                (rejected, group) = (rejected + 1, Some(&guard.group));
+            } else {
+                accepted += 1;
+            }
+        }
+        turn.count(accepted, rejected, || group.map_or(Duration::ZERO, |it| self.commit_time(it)));
+    }
+
+    /// Routes a single acquire. It keeps its turn unless it may become a long poll, so that this node
+    /// also notices a retry loop on a resource of another region.
+    pub(super) async fn await_routed(
+        &self,
+        item: &AcquireItem,
+        admission: &mut Admission<'_>,
+    ) -> PendingItem {
+        if item.acquire.wait_ms.get() > 0 {
+            admission.end();
+        }
+        let pending = self.await_grant(item, None).await;
+        let is_rejected = pending.is_rejected();
+        if let Some(turn) = &admission.turn {
+            turn.count((!is_rejected).into(), is_rejected.into(), || self.relay_time());
+        }
+        if is_rejected {
+            self.give_way(item).await;
+        }
+        pending
+    }
+
+    /// Lets other requests run now and then, while a batch's items are handled.
+    pub(super) async fn yield_between_slices(&self, items: &[AcquireItem], done: usize) {
+        self.node.turns.yield_between_slices(done, || items.first().map(AcquireItem::flow)).await;
+    }
+
+    /// Lets other requests run before a rejection is handled, if its flow is a retry loop.
+    pub(super) async fn give_way(&self, item: &AcquireItem) {
+        self.node.turns.give_way(|| Some(item.flow())).await;
     }
 
     /// Returns the time for which a command waits for the disk and the network, also behind the entry
@@ -110,6 +142,11 @@ impl Service {
     fn commit_time(&self, group: &Group) -> Duration {
         let round_trip = (group.name() == GLOBAL).then(|| self.node.options.cluster.round_trip());
         2 * (round_trip.unwrap_or_default() + group.fsyncs().expected())
+    }
+
+    /// As [`Self::commit_time`], for an acquire that is decided in another region.
+    fn relay_time(&self) -> Duration {
+        self.node.member().map_or(Duration::ZERO, |member| self.commit_time(&member.global))
     }
 
     /// Returns `None` unless this node is in the item's group. Only then can it recognize a poll.
@@ -133,10 +170,12 @@ impl Service {
     }
 }
 
-fn flow_of(AcquireItem { acquire, context, .. }: &AcquireItem) -> Flow {
-    Flow::Acquires {
-        key: context.caller.key_id(),
-        resource: acquire.resource.clone(),
-        lane: acquire.lane.clone().unwrap_or(LaneName::DEFAULT),
+impl AcquireItem {
+    pub fn flow(&self) -> Flow {
+        Flow::Acquires {
+            key: self.context.caller.key_id(),
+            resource: self.acquire.resource.clone(),
+            lane: self.acquire.lane.clone().unwrap_or(LaneName::DEFAULT),
+        }
     }
 }
