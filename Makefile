@@ -144,7 +144,7 @@ test-aging: ## Check that the checkpoint files follow the state, in one short ru
 	scripts/venv.sh
 	$(PYTEST) tests/aging -k short
 
-test-readme: ## Run the README, the quickstart and the manual's slow examples
+test-readme: ## Run the README, the tutorial and the manual's slow examples
 	scripts/readme.py
 	sdk/python/install.sh
 	$(PYTEST_DOCS) -m slow --numprocesses 6

@@ -28,13 +28,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-PAGES = ["README.md", "docs/quickstart.md", "docs/regions.md"]
+PAGES = ["README.md", "docs/regions.md"]
 WHEELS = ROOT / "target" / "readme"
 
 # Commands that stay in the foreground, and what they say once they are up.
 STAYING = {"make demo": "Ctrl-C stops the node", "make run": "Ctrl-C stops it", "make cluster": "Ctrl-C stops them"}
 # A server that the reader starts in another terminal, and its port. It runs in the background until the page ends.
-SERVER = re.compile(r"(?:python3 -m http\.server --bind 127\.0\.0\.1 |ratequeue proxy --listen 127\.0\.0\.1:)(\d+)(?:.*\\\n)*.*\n")
+SERVER = re.compile(r"ratequeue proxy --listen 127\.0\.0\.1:(\d+)(?:.*\\\n)*.*\n")
 # What runs this script.
 LEFT_OUT = {"make test"}
 

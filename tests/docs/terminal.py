@@ -10,7 +10,7 @@ import time
 import readme
 
 # A command that only reads may lag behind the previous one, so it is repeated until its output matches.
-READ_ONLY = re.compile(r"ratequeue (stats|top|doctor|tail|cluster status|lease list|resource usage)\b.*\n")
+READ_ONLY = re.compile(r"ratequeue (stats|top|doctor|tail|cluster status|lease list|resource usage|usage --by)\b.*\n")
 CATCH_UP_S = 30
 # The binary's messages on standard error. A page that shows one expects it, and allows the command to fail.
 MESSAGE = re.compile(r"^ratequeue: ", re.MULTILINE)

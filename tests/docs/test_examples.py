@@ -17,7 +17,6 @@ from manual import OUTPUT_KINDS, ROOT, local_blocks
 # The number of requests that each page sends to a provider.
 PAGES = {
     "README.md": 1,
-    "docs/quickstart.md": 0,
     "docs/concepts.md": 0,
     "docs/sharing.md": 0,
     "docs/budgets.md": 1,
