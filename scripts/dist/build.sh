@@ -40,12 +40,21 @@ mkdir -p "$dist/out"
 scripts/dist/image.sh "$program" "$dist/image"
 cp "$dist/image/licences/THIRD-PARTY.txt" "$work"
 
+# manual DIRECTORY: copies the manual, with the pages and examples that it links. Only tracked files, because
+# deploy/ may hold a developer's certificates.
+manual() {
+  mkdir -p "$1"
+  git ls-files -z README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md SECURITY.md docs cluster-configs deploy |
+    xargs -0 cp --parents --no-preserve=mode -t "$1"
+}
+
 tarball() {
   local name=ratequeue-$version-linux-$(uname -m)
   local folder=$work/$name
   mkdir "$folder"
   install "$program" "$folder/"
-  cp -r "$work/man" "$work/completions" "$work/THIRD-PARTY.txt" LICENSE README.md cluster-configs packaging/ratequeue.service "$folder/"
+  cp -r "$work/man" "$work/completions" "$work/THIRD-PARTY.txt" LICENSE packaging/ratequeue.service "$folder/"
+  manual "$folder"
   tar -c -C "$work" --format=gnu --sort=name --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX --mtime="@$SOURCE_DATE_EPOCH" "$name" |
     gzip -n"$level" >"$dist/out/$name.tar.gz"
 }
@@ -63,8 +72,8 @@ deb() {
   install -D -m 644 -t "$share/bash-completion/completions" "$work/completions/ratequeue"
   install -D -m 644 -t "$share/zsh/vendor-completions" "$work/completions/_ratequeue"
   install -D -m 644 -t "$share/fish/vendor_completions.d" "$work/completions/ratequeue.fish"
-  install -D -m 644 -t "$doc" "$from/copyright" "$work/THIRD-PARTY.txt" README.md
-  install -D -m 644 -t "$doc/cluster-configs" cluster-configs/*
+  install -D -m 644 -t "$doc" "$from/copyright" "$work/THIRD-PARTY.txt"
+  manual "$doc"
   gzip -n "$share"/man/man1/*.1 "$doc/THIRD-PARTY.txt"
 
   install -D -t "$root/DEBIAN" "$from"/{postinst,prerm,postrm}

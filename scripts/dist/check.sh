@@ -68,6 +68,16 @@ while True:
     server.sendto(query[:2] + b"\x81\x80\0\1\0" + bytes([is_v4]) + b"\0\0\0\0" + query[12:end] + answer, client)' &
 }
 
+# has_manual DIRECTORY: the manual is there, in the layout that its links need, and every user can read it.
+has_manual() {
+  local file
+  for file in README.md CHANGELOG.md docs/README.md docs/tutorial.md docs/operating/deploy.md docs/images/overview.png \
+    cluster-configs/three-regions.toml deploy/examples/nginx.conf; do
+    cmp -s "$file" "$1/$file" || fail "$file is missing, or differs from the source"
+  done
+  same "the list of unreadable files" "" "$(find "$1/docs" ! -perm -o=r)"
+}
+
 tarball() {
   begin "tarball: the program runs where there is nothing else"
   (cd "$dist/out" && sha256sum --quiet -c SHA256SUMS)
@@ -76,6 +86,7 @@ tarball() {
   for file in LICENSE THIRD-PARTY.txt README.md ratequeue.service cluster-configs/one-node.toml man/ratequeue.1 completions/_ratequeue; do
     [ -s "$work/tar/$file" ] || fail "no $file"
   done
+  has_manual "$work/tar"
   local root=$work/empty
   install -D -t "$root" "$work/tar/ratequeue"
   install -d -o 65532 -g 65532 "$root/data"
@@ -157,6 +168,9 @@ root:root 644 /etc/ratequeue/cluster.toml
 root:root 644 /etc/default/ratequeue
 root:root 755 /usr/bin/ratequeue" "$(cat "$work/said")"
   run test -s /usr/share/man/man1/ratequeue.1.gz
+  # Read from the package, because dpkg may be configured to leave out /usr/share/doc.
+  dpkg-deb --extract "$root/old.deb" "$work/contents"
+  has_manual "$work/contents/usr/share/doc/ratequeue"
   start_unit
   acquire
   stop
