@@ -4,8 +4,8 @@
     tests/compat/traffic.py URL SECONDS
 
 Two versions that apply the resulting log must reach the same state. Most windows last only a few seconds, so that a
-short run has many cuts, plateaus and probes. Needs feature level 5, and uses levels 6 and 7 where it can. Level 8
-decides this traffic as level 7 does. The recorded time series of a release come from this traffic too.
+short run has many cuts, plateaus and probes. Needs feature level 5, and uses levels 6 and 7 where it can. Levels 8
+and 9 decide this traffic as level 7 does. The recorded time series of a release come from this traffic too.
 """
 
 from __future__ import annotations

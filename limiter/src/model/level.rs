@@ -14,6 +14,7 @@
 //! | 6 | Monthly usage and estimated spend; calendars that follow a corrected clock; noise that neither pauses nor cuts; following a bucket without numbers; loans from the headroom; reserves that heed `observed`; slot time shared from the first request; `counted_window_ms`; unused and estimated leases; late reports that set the bill; claims of queued grants |
 //! | 7 | A global leader that moves; regional copies of global budgets; deleting usage; a price per request that needs no other price; headers that outweigh rejections |
 //! | 8 | Spare instances for small templates; a record of removed regions |
+//! | 9 | Regional copies that return from a wrong clock |
 
 use serde::{Deserialize, Serialize};
 
@@ -65,8 +66,10 @@ pub const LEVEL_FEES: u32 = 7;
 pub const LEVEL_RESTS: u32 = 7;
 /// Adds the record of removed regions.
 pub const LEVEL_REMOVALS: u32 = 8;
+/// Adds regional copies that return from a wrong clock.
+pub const LEVEL_RECOVERY: u32 = 9;
 /// The highest level that this version supports.
-pub const LEVEL_MAX: u32 = LEVEL_REMOVALS;
+pub const LEVEL_MAX: u32 = LEVEL_RECOVERY;
 
 /// The feature level of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
