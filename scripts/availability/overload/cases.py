@@ -63,9 +63,9 @@ class Case:
     # The tasks of a retry loop, and those of them that run in the client. batch_loop.py runs the others.
     tasks: int = 0
     client_tasks: int = 0
-    # slowdown.py describes these two.
+    # slowdown.py describes these two. A slowdown of 4 leaves a fifth of a core, with which 0.6.0 loses held leases.
     model: str = "mixed"
-    slowdown: int = 20
+    slowdown: int = 4
 
     @property
     def recovered_s(self) -> float:
