@@ -12,6 +12,7 @@
  */
 
 import type { Cluster } from "./cluster.js";
+import { CYCLE_MS, repeating } from "./retries.js";
 import { now, sleep } from "./time.js";
 import { IS_WORKERD } from "./workerd.js";
 
@@ -22,8 +23,6 @@ const TURNS_MAX = 8;
 /** The pause after a batch to an overloaded node, as a multiple of the time that the batch took. */
 const PAUSE_FACTOR = 3;
 const PAUSE_MS_MAX = 1000;
-/** Failed batches of several subjects are repeated together. Otherwise a socket would always prevent the exit. */
-const CYCLE_MS = 5000;
 const RETRY_MS = 600_000;
 
 /** A cleanup has failed if no node responded. */
@@ -67,6 +66,7 @@ export class DeferredCleanups {
     const entry = { ...cleanup, until: now() + RETRY_MS, wasHurried: false };
     if (running.size === 0) process.on("beforeExit", hurryAll).on("exit", giveUpAll);
     running.add(this);
+    repeating.add(this);
     this.#all.add(entry);
     this.#put(entry);
     if (this.#isClosing) this.hurry();
@@ -80,7 +80,7 @@ export class DeferredCleanups {
       const batch = [...queue].filter(({ wasHurried }) => !wasHurried);
       if (batch.length === 0) continue;
       for (const entry of batch) entry.wasHurried = true;
-      this.cluster.background(this.#send(subject, batch).then(() => this.#beginTurns(PAUSE_MS_MAX)));
+      this.cluster.background(this.#send(subject, batch).then(() => this.#beginTurns(this.#retryPauseMs())));
     }
   }
 
@@ -108,8 +108,13 @@ export class DeferredCleanups {
 
   #remove(entries: Entry[]): void {
     for (const entry of entries) this.#all.delete(entry);
-    if (this.#all.size === 0) running.delete(this);
+    if (this.#all.size === 0) for (const set of [running, repeating]) set.delete(this);
     if (running.size === 0) process.off("beforeExit", hurryAll).off("exit", giveUpAll);
+  }
+
+  /** Returns the pause after a failure. If anything else is repeated too, it lasts until the next cycle. */
+  #retryPauseMs(): number {
+    return repeating.size === 1 && this.#turns.size <= 1 ? PAUSE_MS_MAX : CYCLE_MS - (now() % CYCLE_MS);
   }
 
   #beginTurns(delayMs: number): void {
@@ -130,10 +135,8 @@ export class DeferredCleanups {
     for (const entry of this.#queues.get(subject) ?? []) if (batch.push(entry) === count) break;
     const sending = this.#send(subject, batch);
     this.cluster.background(sending);
-    if (!(await sending)) {
-      const isAlone = running.size === 1 && this.#turns.size === 1;
-      await sleep(isAlone ? PAUSE_MS_MAX : CYCLE_MS - (now() % CYCLE_MS), closed, true);
-    } else if (this.#queues.size > 0 && nodes.overload.applies(nodes.first(subject))) {
+    if (!(await sending)) await sleep(this.#retryPauseMs(), closed, true);
+    else if (this.#queues.size > 0 && nodes.overload.applies(nodes.first(subject))) {
       await sleep(Math.min(PAUSE_FACTOR * (now() - began), PAUSE_MS_MAX), closed, true);
     }
     this.#turns.delete(subject);

@@ -14,14 +14,16 @@ import { IS_WORKERD, OUTLIVE_MS } from "./workerd.js";
 export const RETRIES_MAX = 20_000;
 const CONCURRENT_MAX = 256;
 const ROUND_MS = 6000;
-/** The rounds of several clients end together once per cycle. Otherwise a socket would always prevent the exit. */
-const CYCLE_MS = 7000;
+/** The rounds of several queues end together once per cycle. Otherwise a socket would always prevent the exit. */
+export const CYCLE_MS = 7000;
 const ROUND_MS_MIN = 1000;
 const PAUSE_MS = 100;
 const LAST_TRY_MS = 1000;
 
 /** The queues of all clients that are not empty. */
 export const retrying = new Set<Retries>();
+/** Those, and the queues of deferred cleanups that are not empty. */
+export const repeating = new Set<object>();
 
 export class Retries {
   readonly #queue = new Map<Release, { until: number; hadLastTry: boolean }>();
@@ -55,6 +57,7 @@ export class Retries {
 
   async #run(): Promise<void> {
     retrying.add(this);
+    repeating.add(this);
     try {
       for (let groups = this.#due(); groups.length > 0; groups = this.#due()) {
         const drained = await Promise.all(groups.map((group) => this.#drain(group)));
@@ -62,6 +65,7 @@ export class Retries {
       }
     } finally {
       retrying.delete(this);
+      repeating.delete(this);
     }
   }
 
@@ -97,7 +101,7 @@ export class Retries {
 }
 
 function roundLeftMs(): number {
-  return retrying.size > 1 ? ROUND_MS - (now() % CYCLE_MS) : ROUND_MS;
+  return repeating.size > 1 ? ROUND_MS - (now() % CYCLE_MS) : ROUND_MS;
 }
 
 function pauseMs(): number {

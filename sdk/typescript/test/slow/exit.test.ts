@@ -23,3 +23,19 @@ test("a process with several clients exits while its node hangs", async (t) => {
   const { stderr } = await promisify(execFile)(process.execPath, args, { timeout: 45_000 });
   assert.equal(stderr.match(/may be lost/g)?.length, 4, stderr);
 });
+
+test("a process exits while both releases and cleanups are repeated", async (t) => {
+  const { url, child } = await startNode();
+  await connect(t, url).rq.resources.put("r", { limits: { slots: { kind: "concurrency", quota: 4 } } });
+  const script = `
+    import { RateQueue } from ${JSON.stringify(new URL("../../src/index.js", import.meta.url).href)};
+    const clients = [1, 2].map(() => new RateQueue({ url: "${url}", retryTimeoutMs: 700 }));
+    const options = { ttlMs: 300_000, retryTimeoutMs: 20_000 };
+    const leases = await Promise.all(clients.map((rq) => rq.acquire("r", options)));
+    process.kill(${child.pid}, "SIGSTOP");
+    for (const lease of leases) await lease.release();
+    await clients[0].acquire("r", { timeoutMs: 0 }).catch(() => {});`;
+  const args = ["--input-type=module", "--eval", script];
+  const { stderr } = await promisify(execFile)(process.execPath, args, { timeout: 30_000 });
+  assert.match(stderr, /1 failed acquires/);
+});
