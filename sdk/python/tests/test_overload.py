@@ -290,6 +290,17 @@ def test_closing_sends_the_batches_concurrently() -> None:
         eventually("all are released", lambda: len(nodes.released) == 600)
 
 
+def test_closing_finishes_some_batches_before_it_begins_all() -> None:
+    """Each cleanup may create a lease, which is billed if the process exits before its release."""
+    with contextlib.closing(Nodes(1)) as nodes:
+        nodes.modes = ["hang"]
+        with ratequeue.Client(nodes.urls, retry_timeout=6) as client:
+            defer(client, ["r"] * 3000)
+        assert len(set(nodes.acquired)) <= 1024 + deferred.BATCH_MAX
+        client._core.deferred.give_up("the test has ended")
+        nodes.modes = [0]
+
+
 def test_a_closed_client_retries_its_cleanups_for_the_retry_timeout(caplog: pytest.LogCaptureFixture) -> None:
     with contextlib.closing(Nodes(1)) as nodes:
         nodes.modes = ["hang"]
@@ -335,3 +346,40 @@ def test_a_release_outlasts_the_retry_timeout(caplog: pytest.LogCaptureFixture) 
         assert "could not be released" in caplog.text
         nodes.modes = [0]
         eventually("the lease is released", lambda: nodes.released)
+
+
+BYSTANDERS = """
+import contextlib, sys, ratequeue
+
+leases = []
+for _ in range(4):
+    leases.append(ratequeue.Client(sys.argv[1]).acquire("r").open())
+    with contextlib.suppress(ratequeue.Unavailable):
+        ratequeue.Client(sys.argv[1], retry_timeout=0.2).try_acquire("far").open()
+"""
+
+
+def test_the_exit_releases_the_leases_of_all_clients_before_it_waits_for_cleanups() -> None:
+    with contextlib.closing(Nodes(1)) as nodes:
+        nodes.stalled = {"far"}
+        subprocess.run([sys.executable, "-c", BYSTANDERS, nodes.urls[0]], check=True, timeout=DEADLINE)
+        assert len(nodes.released) == 4
+
+
+def test_the_exit_waits_for_cleanups_although_the_outbox_is_in_use() -> None:
+    script = """
+import os, sys, ratequeue
+from ratequeue._core import wire
+from ratequeue._runtime import runner
+
+client = ratequeue.Client(sys.argv[1])
+core, request = client._runners.current().core, wire.acquire_request("r", 1, 0, 5, None, None, None, None)
+core._unused_release(request, "g.earlier", False)
+core.deferred.add(request, core.clock())
+runner.clean_up_all(4)
+os._exit(0)
+"""
+    with contextlib.closing(Nodes(1)) as nodes:
+        nodes.modes = [2200]
+        subprocess.run([sys.executable, "-c", script, nodes.urls[0]], check=True, timeout=DEADLINE)
+        assert len(nodes.released) == 2

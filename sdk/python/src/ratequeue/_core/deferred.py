@@ -12,7 +12,7 @@ lease and releases it as unused.
 from __future__ import annotations
 
 import threading
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Sequence
 from itertools import islice
 from typing import Callable, NamedTuple
@@ -25,6 +25,8 @@ DEFERRED_MAX = 100_000
 BATCH_MAX = 32
 """The size of a paced batch. Subjects that are served at the same time share it."""
 FLOWS_MAX, FLOWS_MAX_HURRIED = 8, 64
+SUBJECT_FLOWS_HURRIED = 4
+"""A cleanup may create a lease. With more batches in flight, none might reach its releases before the process exits."""
 BATCH_FOR = 8.0
 """Seconds for which a batch is retried, before the next has its turn."""
 PAUSE_FACTOR = 3
@@ -77,11 +79,10 @@ class DeferredCleanups:
     def flows_wanted(self) -> int:
         """Returns the number of further flows that may find a batch to send."""
         with self._lock:
-            subjects = self._due_subjects()
+            count = len(self._due_subjects())
             if not self._is_hurried():
-                return len(subjects)
-            batches = sum(1 + len(self._queues[subject]) // BATCH_MAX for subject in subjects)
-            return min(batches, FLOWS_MAX_HURRIED - len(self._turns))
+                return count
+            return min(count * SUBJECT_FLOWS_HURRIED, FLOWS_MAX_HURRIED - len(self._turns))
 
     def give_up(self, reason: str) -> None:
         with self._lock:
@@ -127,10 +128,10 @@ class DeferredCleanups:
 
     def _due_subjects(self) -> list[str]:
         """Returns the subjects whose turn may begin. Only in a hurry do several flows serve one subject."""
-        is_hurried = self._is_hurried()
-        busy = set() if is_hurried else {subject for subject, _ in self._turns.values()}
-        free = (FLOWS_MAX_HURRIED if is_hurried else FLOWS_MAX) - len(self._turns)
-        return list(islice((subject for subject in self._queues if subject not in busy), max(free, 0)))
+        flows_max, per_subject = (FLOWS_MAX_HURRIED, SUBJECT_FLOWS_HURRIED) if self._is_hurried() else (FLOWS_MAX, 1)
+        flows = Counter(subject for subject, _ in self._turns.values())
+        due = (subject for subject in self._queues if flows[subject] < per_subject)
+        return list(islice(due, max(flows_max - len(self._turns), 0)))
 
     def _begin_turn(self, flow: object) -> list[_Entry]:
         """Returns the batch to send. If it is empty, the flow must end."""

@@ -599,7 +599,7 @@ class Core:
         attempt.clear()
 
     def _abandon_in_background(self, request: AcquireRequest, attempt: Attempt) -> Flow[None]:
-        # A deferred cleanup needs no thread of its own.
+        # abandon() would defer this cleanup too, but only after a thread or task had been started for it.
         may_defer = attempt.outcome_unknown and attempt.lease_id is None and self._is_overloaded(request)
         if attempt.needs_cleanup and not (may_defer and (yield from self._defer(request, self.clock()))):
             yield Background(functools.partial(self.abandon, request, replace(attempt), self.settings.retry_timeout))

@@ -145,6 +145,11 @@ class AsyncioRunner(Runner):
             except RuntimeError:  # The process is exiting, and starts no thread.
                 self._releaser.close()
 
+    def run_cleanups(self, until: float) -> None:
+        with contextlib.closing(ThreadRunner(self.core)) as blocking:
+            blocking.cleanups = self.cleanups
+            blocking.run_cleanups(until)
+
     def clean_up(self, until: float) -> None:
         if self.cleanups or self.core.deferred.flows_wanted():
             cleanups, self.cleanups = self.cleanups, {}

@@ -32,7 +32,7 @@ class Resender:
         self._permit = [True]
         """Empty while the thread runs."""
         OUTBOX.on_due = self._start
-        runner.last_cleanups.append(self._clean_up)
+        runner.senders_at_exit.append(self._send_at_exit)
         after_fork(self)
 
     def _start(self) -> None:
@@ -53,11 +53,9 @@ class Resender:
         if OUTBOX.due:
             self._start()
 
-    def _clean_up(self, until: float) -> None:
+    def _send_at_exit(self, until: float) -> None:
         # Only a bill is worth a delay of the exit.
         _send({key: entry for key, entry in OUTBOX.entries.copy().items() if entry.expires == math.inf}, until)
-        for lease_id in OUTBOX.entries.copy():
-            OUTBOX.lose(lease_id, "the process is exiting")
 
     def _after_fork(self) -> None:
         OUTBOX.entries, OUTBOX.due, self._permit = {}, {}, [True]

@@ -96,8 +96,12 @@ class Runner:
         clean_up_in_worker(os.getpid())
         return self._releases.add(self, release)
 
+    def run_cleanups(self, until: float) -> None:
+        """Runs :attr:`cleanups` with blocking calls, until a ``time.monotonic`` deadline."""
+        raise NotImplementedError
+
     def clean_up(self, until: float) -> None:
-        """Runs the cleanups with blocking calls, until a ``time.monotonic`` deadline."""
+        """Like :meth:`run_cleanups`, and then waits for the background work and the deferred cleanups."""
         raise NotImplementedError
 
     def disown(self) -> None:
@@ -157,8 +161,8 @@ def _sweep(reference: weakref.ref[Runner]) -> None:
 
 
 _runners: weakref.WeakSet[Runner] = weakref.WeakSet()
-last_cleanups: list[Callable[[float], None]] = []
-"""Functions that run after the cleanups of all runners, with the deadline of the exit."""
+senders_at_exit: list[Callable[[float], None]] = []
+"""Functions that send the outbox after the cleanups of all runners, with the deadline of the exit."""
 
 
 @atexit.register
@@ -173,11 +177,16 @@ def clean_up_all(seconds: float = CLEANUP_TIMEOUT) -> None:
         runner.core.deferred.hurry(seconds)
         runner.start_deferred()
     for runner in runners:
-        runner.clean_up(until - seconds / 2 if has_bills or OUTBOX.entries else until)
-    for clean_up in last_cleanups:
-        clean_up(until)
+        runner.run_cleanups(until - seconds / 2 if has_bills or OUTBOX.entries else until)
+    for send in senders_at_exit:
+        send(until)
+    # Waiting comes last, because one stalled resource takes all of the time that is left.
+    for runner in runners:
+        runner.clean_up(until)
     for runner in runners:
         runner.core.deferred.give_up("the process is exiting")
+    for lease_id in OUTBOX.entries.copy():
+        OUTBOX.lose(lease_id, "the process is exiting")
 
 
 @functools.lru_cache(maxsize=1)

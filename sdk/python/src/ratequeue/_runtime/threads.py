@@ -114,7 +114,7 @@ class ThreadRunner(Runner):
         for connection in idle:
             connection.close()
 
-    def clean_up(self, until: float) -> None:
+    def run_cleanups(self, until: float) -> None:
         # In the calling thread, because an exiting interpreter starts no new ones. After the deadline, the remaining leases
         # still end, which leaves their reports in the outbox. Other threads may keep adding cleanups, so those are counted.
         overdue_left = len(self.cleanups)
@@ -124,6 +124,9 @@ class ThreadRunner(Runner):
                 self.run_until(make(), until)
             except Exception:
                 log.exception("a lease could not be released at exit")
+
+    def clean_up(self, until: float) -> None:
+        self.run_cleanups(until)
         self.run_until(self.core.send_deferred(), until)
         self._join(until)
         self._releases.give_up(self)
