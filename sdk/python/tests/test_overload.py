@@ -280,6 +280,16 @@ def test_a_stalled_resource_blocks_no_cleanup_of_another() -> None:
         nodes.stalled = set()
 
 
+def test_a_resource_keeps_its_turn_while_all_other_flows_are_stalled(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(deferred, "BATCH_FOR", 60)
+    with contextlib.closing(Nodes(1)) as nodes, ratequeue.Client(nodes.urls) as client:
+        nodes.stalled = {f"far{nth}" for nth in range(2 * deferred.FLOWS_MAX)}
+        defer(client, ["r"] * 100 + list(nodes.stalled))
+        client._runners.current().start_deferred()
+        eventually("all of r are released", lambda: len(nodes.released) == 100)
+        nodes.stalled = set()
+
+
 def test_closing_sends_the_batches_concurrently() -> None:
     with contextlib.closing(Nodes(1)) as nodes:
         nodes.modes = ["hang"]

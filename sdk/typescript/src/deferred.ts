@@ -143,12 +143,11 @@ export class DeferredCleanups {
     this.#beginTurns(0);
   }
 
-  /** Resolves to false if a cleanup has failed. It then moves to the end of its queue. */
+  /** Resolves to false if a cleanup has failed. It then moves to the end, and so does its subject. */
   async #send(subject: string, batch: Entry[]): Promise<boolean> {
     const queue = this.#queues.get(subject);
     for (const entry of batch) queue?.delete(entry);
-    this.#queues.delete(subject);
-    if (queue?.size) this.#queues.set(subject, queue);
+    if (!queue?.size) this.#queues.delete(subject);
 
     const outcomes = await Promise.all(batch.map((entry) => entry.send()));
     this.cluster.closed.throwIfAborted();
@@ -156,6 +155,8 @@ export class DeferredCleanups {
     const [failed, denied, ended] = [having("failed"), having("denied"), now()];
     const overdue = failed.filter(({ until }) => ended >= until);
     for (const entry of failed) if (ended < entry.until) this.#put(entry);
+    const rest = this.#queues.get(subject);
+    if (rest && failed.length > 0 && this.#queues.delete(subject)) this.#queues.set(subject, rest);
     this.warn(denied, "the API key was denied");
     this.warn(overdue, `no node has responded for ${RETRY_MS / 1000} s`);
     this.#remove([...having("done"), ...denied, ...overdue]);

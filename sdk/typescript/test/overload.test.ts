@@ -29,7 +29,7 @@ class Nodes {
   /** The lease id of each acquire received, in order. */
   readonly acquired: string[] = [];
   readonly released = new Set<string>();
-  /** A request hangs if it has an acquire of this resource. */
+  /** A request hangs if it has an acquire of a resource with this prefix. */
   stalled = "none";
 
   get areAllReleased(): boolean {
@@ -41,7 +41,7 @@ class Nodes {
       const body: Item = JSON.parse((await text(request).catch(() => "")) || "{}");
       const path = request.url ?? "";
       const names = [...path.split("/"), ...(body.items ?? []).map(({ resource }) => resource)];
-      const mode = names.includes(this.stalled) ? "hang" : (this.modes[node] ?? 0);
+      const mode = names.some((name) => name?.startsWith(this.stalled)) ? "hang" : (this.modes[node] ?? 0);
       const single = { key: `${request.headers["idempotency-key"]}`, id: path.split("/")[3] ?? "" };
       const items = (body.items ?? [single]).map((item) => this.#receive(path, item, mode));
       if (mode === "hang") return;
@@ -127,6 +127,15 @@ describe("deferred cleanups", { concurrency: true }, () => {
     nodes.stalled = "far";
     await abort(rq, nodes, Array(12).fill(["far", "r"]).flat(), 0);
     await until(() => nodes.released.size === 12);
+  });
+
+  test("a resource keeps its turn while all other turns are stalled", async (t) => {
+    const nodes = new Nodes();
+    const { rq } = connect(t, await nodes.listen(t, 0));
+    nodes.stalled = "far";
+    const far = Array.from({ length: 16 }, (_, nth) => `far${nth}`);
+    await abort(rq, nodes, [...Array(100).fill("r"), ...far], 0);
+    await until(() => nodes.released.size === 100);
   });
 
   test("closing sends all of them without waiting for a response", async (t) => {

@@ -53,7 +53,7 @@ class DeferredCleanups:
         self._retry_timeout = retry_timeout
         self._lock = threading.RLock()
         self._queues: dict[str, deque[_Entry]] = {}
-        """The waiting cleanups by subject, in the order of the subjects' turns. No queue is empty."""
+        """The waiting cleanups by subject, in the order of the turns. Only a failure moves a subject. No queue is empty."""
         self._waiting = 0
         self._turns: dict[object, tuple[str, list[_Entry]]] = {}
         """The subject and the batch of each flow. The batch is empty during a pause."""
@@ -140,15 +140,15 @@ class DeferredCleanups:
             if not (subjects := self._due_subjects()):
                 return []
             count = BATCH_ITEMS_MAX if self._is_hurried() else BATCH_MAX // (len(self._turns) + len(subjects))
-            queue, size = self._queues.pop(subjects[0]), 0
+            queue, size = self._queues[subjects[0]], 0
             batch: list[_Entry] = []
             while queue and len(batch) < count:
                 size += len(queue[0].request.item) + 1
                 if batch and size > BATCH_BYTES_MAX:
                     break
                 batch.append(queue.popleft())
-            if queue:
-                self._queues[subjects[0]] = queue
+            if not queue:
+                del self._queues[subjects[0]]
             self._waiting -= len(batch)
             self._turns[flow] = subjects[0], batch
             return list(batch)
