@@ -280,3 +280,9 @@ fn level_6_replays_as_it_did_in_its_release() {
 fn level_7_replays_as_it_did_in_its_release() {
     assert_eq!(sum_of_digests(ratequeue_limiter::LEVEL_REGIONS), 17_186_958_073_980_594_214);
 }
+
+/// The expected sum of state digests was computed by the rules of release 0.6.0.
+#[test]
+fn level_8_replays_as_it_did_in_its_release() {
+    assert_eq!(sum_of_digests(ratequeue_limiter::LEVEL_REMOVALS), 3_680_918_939_549_489_030);
+}
