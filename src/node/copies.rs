@@ -48,11 +48,17 @@ impl Member {
     /// Returns a global budget as this node knows it.
     pub fn view_of(&self, name: &ResourceName) -> BudgetView {
         // An election is shorter than this, so a connected node never relies on its own clock.
-        let is_cut_off = self.global.leaderless_for() > CUT_OFF;
+        let is_cut_off = self.global.leaderless_for() > CUT_OFF && !self.is_cut_off_alone();
         self.global.read_applied(|state, now, index| {
             let now = if is_cut_off { time_by_wall(state, now, SystemTime::now()) } else { now };
             state.budget_view(name, index, now, later_period)
         })
+    }
+
+    /// Returns true if the region's other nodes reach the global group, and so know the real period.
+    fn is_cut_off_alone(&self) -> bool {
+        let known = self.global.read(|state| state.last_report_of(self.region.name()));
+        self.region.read_now(|state, now| state.keeps_reporting_after(known, now))
     }
 
     fn needed_views(&self, names: &[ResourceName], is_confirmed: bool) -> Vec<BudgetView> {

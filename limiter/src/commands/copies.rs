@@ -21,7 +21,11 @@ impl State {
         let is_applied = |it: &Receipt| self.open_report().is_some_and(|open| open <= it.number);
         let confirmation = receipt.filter(is_applied);
         if let Some(Receipt { index, .. }) = confirmation {
+            let disproves = self.confirmation_disproves(entry.now);
             self.close_report(index)?;
+            if disproves {
+                self.drop_predictions(&views)?;
+            }
         }
         self.load_views(entry, views)?;
         // Only a connected region evicts, so that the floor cannot pass a replica that is cut off.
@@ -32,6 +36,14 @@ impl State {
             self.start_report(entry, receipt.number)?;
         }
         Ok(Reply::Noted)
+    }
+
+    fn drop_predictions(&mut self, views: &[BudgetView]) -> Result<(), InvariantViolation> {
+        for view in views {
+            let Some(id) = self.find_copy(view.name.as_str()) else { continue };
+            self.records.edit_resource(id)?.drop_predictions(view);
+        }
+        Ok(())
     }
 
     /// Creates or updates the copy of each view.

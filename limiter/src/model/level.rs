@@ -171,6 +171,8 @@ rules! {
     believes_headers since 7;
     /// A small template can create instances although the table is full.
     has_spare_instances since 8;
+    /// A copy gives up a predicted period that the global group disproves.
+    corrects_predictions since 9;
 }
 
 /// The record of the feature level. Absent until the level is first raised.

@@ -178,7 +178,7 @@ impl Tally {
 }
 
 /// Returns true if usage under one limit is also usage under the other.
-fn counts_alike(one: &LimitSpec, other: &LimitSpec) -> bool {
+pub(super) fn counts_alike(one: &LimitSpec, other: &LimitSpec) -> bool {
     one.cost == other.cost && one.calendar() == other.calendar()
 }
 

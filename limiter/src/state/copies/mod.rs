@@ -21,10 +21,12 @@
 //!   ignores a view from before its last confirmation.
 //! - A new copy needs a view that includes the reports of all evicted ones: see [`Reports::floor`].
 //! - A region has at most one open report, and the global group adds each number once.
-//! - Copies follow the periods in views, and not the calendars of their region.
+//! - Copies follow the periods in views, and not the calendars of their region. A replica that is
+//!   cut off predicts them, and [`prediction`] undoes a wrong prediction.
 
 pub(crate) mod follow;
 mod lookup;
+mod prediction;
 pub(crate) mod read;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -215,6 +215,9 @@ impl State {
         let mut record = (*resource.record).clone();
         if is_confirmed {
             record.leave_report(view.index);
+            if self.confirmation_disproves(now) {
+                record.drop_predictions(view);
+            }
         }
         let renewed = record.copy().map_or(now, |copy| copy.renewed);
         let is_old = !is_confirmed && now.since_us(renewed) > caps::COPY_KEPT_US / 2;

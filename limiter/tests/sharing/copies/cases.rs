@@ -36,7 +36,7 @@ impl World {
     }
 
     /// Asserts that the budget of `acme` rejects an acquire of `load`, and returns the reason.
-    fn expect_rejection(&mut self, at: (usize, usize), load: u64) -> BudgetFault {
+    pub(super) fn expect_rejection(&mut self, at: (usize, usize), load: u64) -> BudgetFault {
         let Err(Refusal::Budget(refusal)) = self.acquire(at, "acme", load) else {
             panic!("no budget rejected a load of {load}")
         };
@@ -45,7 +45,7 @@ impl World {
     }
 
     /// Asserts that exactly `units` remain in the budget of `acme`, and acquires them.
-    fn take_exactly(&mut self, at: (usize, usize), units: u64) {
+    pub(super) fn take_exactly(&mut self, at: (usize, usize), units: u64) {
         assert!(matches!(
             self.expect_rejection(at, units + 1),
             BudgetFault::LimitExceeded(_) | BudgetFault::LoadExceedsCapacity { .. }

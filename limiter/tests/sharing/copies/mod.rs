@@ -7,6 +7,7 @@
 //! reads from its replica. A `Call` is an acquire together with such views.
 
 mod cases;
+mod clocks;
 mod random;
 mod stored;
 
