@@ -47,6 +47,8 @@ struct Changes {
     returned: Vec<String>,
     /// The keys whose change may concern a budget, each with the spec that applied before.
     suspect: Vec<(String, ResourceSpec)>,
+    /// The `match` of each template that has gained `regional_copies`.
+    gained_copies: Vec<String>,
     narrowed: Vec<String>,
     /// The warnings of the nodes, which the client has printed, by key.
     reported: BTreeMap<String, Vec<String>>,
@@ -141,6 +143,12 @@ impl Impact {
         }
 
         let mut changes = self.changes.lock();
+        if new.is_template()
+            && new.spec.regional_copies
+            && !old.is_some_and(|it| it.regional_copies)
+        {
+            changes.gained_copies.push(new.key.clone());
+        }
         // No request can have succeeded for a name without an earlier definition.
         if let Some(Defined { spec: before, .. }) = before {
             changes.has_unreported_copies |=
@@ -200,7 +208,7 @@ impl Impact {
             |it: &Defined| wanted.contains(&it.key) && it.spec.budget_entries().next().is_some();
         let expects_check = changes.written.iter().any(has_budgets);
         wanted.extend(changes.suspect.iter().map(|(key, _)| key.clone()));
-        if wanted.is_empty() {
+        if wanted.is_empty() && changes.gained_copies.is_empty() {
             return;
         }
         match changes.check_budgets(&client, &wanted).await {
@@ -230,6 +238,7 @@ impl Changes {
 
         let changed = self.suspect.iter().filter_map(|(key, before)| Some((before, all.get(key)?)));
         warn_bounded(changed.flat_map(|(before, after)| narrowed::budgets(before, after, &all)));
+        warn_bounded(self.gained_copies.iter().filter_map(|key| all.lacking_copies(key)));
         let is_reported = |owner: &Defined, entry: &BudgetEntry| {
             let mut warnings = self.reported.get(&owner.key).into_iter().flatten();
             warnings.any(|text| text.starts_with(&format!("Budget \"{entry}\" of ")))
