@@ -6,6 +6,7 @@ mod audit;
 mod bench;
 mod budgets;
 mod cert;
+mod copy_usage;
 mod edits;
 mod errors;
 mod fast;

@@ -44,10 +44,7 @@ impl Defined {
     }
 
     pub fn existing(key: &str, detail: &ResourceDetail) -> Option<Self> {
-        let Value::Object(mut fields) = json!(detail) else { return None };
-        fields.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
-        let config = serde_json::from_value(Value::Object(fields)).ok()?;
-        Self::new(key, &detail.name, &detail.placement, &config)
+        Self::new(key, &detail.name, &detail.placement, &config_of(detail)?)
     }
 
     pub fn is_template(&self) -> bool {
@@ -58,6 +55,13 @@ impl Defined {
     pub fn label(&self) -> String {
         format!("{} {}", if self.is_template() { "template" } else { "resource" }, self.name)
     }
+}
+
+/// Returns the definition of a resource, unless it has a setting that this version does not know.
+pub fn config_of(detail: &ResourceDetail) -> Option<ResourceConfig> {
+    let Value::Object(mut fields) = json!(detail) else { return None };
+    fields.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
+    serde_json::from_value(Value::Object(fields)).ok()
 }
 
 /// Definitions by key.

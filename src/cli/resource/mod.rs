@@ -3,6 +3,7 @@
 mod apply;
 mod budgets;
 mod check;
+mod copy_usage;
 mod create;
 pub mod definition;
 mod delete;
@@ -52,6 +53,7 @@ pub enum Resource {
     Resume(pause::Resume),
     Usage(usage::Usage),
     SetUsage(usage::SetUsage),
+    CopyUsage(copy_usage::CopyUsage),
     Delete(delete::Delete),
 }
 
@@ -67,6 +69,7 @@ impl Resource {
             Self::Resume(resume) => resume.run().await,
             Self::Usage(usage) => usage.run().await,
             Self::SetUsage(set) => set.run().await,
+            Self::CopyUsage(copy) => copy.run().await,
             Self::Delete(delete) => delete.run().await,
         }
     }

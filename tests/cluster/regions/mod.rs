@@ -17,6 +17,7 @@ mod visibility;
 mod voters;
 mod wan;
 mod watching;
+mod worldwide;
 
 use crate::cluster::Cluster;
 
