@@ -273,7 +273,7 @@ fn serve(
             tls: security.peer,
             http_certificates: security.http.as_ref().map(|port| port.certificates.clone()),
             insecure: security.insecure,
-            checkpoint: CheckpointPolicy { interval, ..CheckpointPolicy::default() },
+            checkpoint: CheckpointPolicy { interval, ..CheckpointPolicy::default() }.staggered(),
             is_exposed: !http.is_loopback(),
             requires_keys: auth.requires_keys(&http),
             opens_metrics: auth.open_metrics,

@@ -26,6 +26,19 @@ impl Default for CheckpointPolicy {
     }
 }
 
+impl CheckpointPolicy {
+    /// Shortens both conditions by a random part of up to a fifth. Replicas apply the same entries, so
+    /// with one schedule they would all be slow at the same moment.
+    #[must_use]
+    pub fn staggered(self) -> Self {
+        let permille: u32 = rand::random_range(800..=1000);
+        Self {
+            log_bytes: self.log_bytes / 1000 * u64::from(permille),
+            interval: self.interval / 1000 * permille,
+        }
+    }
+}
+
 /// A message to the checkpoint thread.
 pub(crate) enum CheckpointRequest {
     /// The first entry since the last checkpoint was applied.
@@ -168,5 +181,23 @@ impl CheckpointTrigger {
             Err(CheckpointSkipped { is_disk_full: true, .. }) => Ok(()),
             other => other.map(drop),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn staggered_schedules_differ_and_are_never_later() {
+        let policy = CheckpointPolicy::default();
+        let all: Vec<_> = (0..100).map(|_| policy.staggered()).collect();
+        for CheckpointPolicy { log_bytes, interval } in &all {
+            assert!((240..=300).contains(&interval.as_secs()), "{interval:?}");
+            assert!((102 << 20..=policy.log_bytes).contains(log_bytes), "{log_bytes}");
+        }
+        assert!(all.iter().map(|it| it.interval).collect::<BTreeSet<_>>().len() > 10);
     }
 }
