@@ -5,7 +5,7 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::PathBuf;
@@ -20,6 +20,8 @@ const FILE_BYTES_MAX: u64 = 128 << 20;
 /// The free space that a write leaves above the disk reserve. A node that was full accepts work again
 /// at half of it.
 const MARGIN_BYTES: u64 = 32 << 20;
+/// Maximum number of files of future pages that are kept: all those of a node's two groups.
+const LATER_FILES_MAX: usize = 2 * 39;
 const TEMPORARY: &str = "next.tmp";
 
 /// The file of one page.
@@ -42,6 +44,14 @@ fn retained(groups: &[String], now_s: u64) -> Vec<PageFile<'_>> {
         }
     }
     files
+}
+
+/// Returns true if a file has a page that begins after this time.
+fn is_later(name: &OsStr, now_s: u64) -> bool {
+    let mut numbers =
+        name.to_str().unwrap_or_default().rsplit('.').map(|it| it.parse::<u64>().ok());
+    let (page, step_s) = (numbers.next().flatten(), numbers.next().flatten());
+    Tier::ALL.iter().any(|tier| Some(tier.step_s) == step_s && page > Some(tier.page_of(now_s)))
 }
 
 /// The directory of a node's history.
@@ -89,8 +99,11 @@ impl Files {
         let (saved_s, now_s) = (self.load(stats, groups)?, stats.sampled_s());
         let (present, files) = (self.list()?, retained(groups, now_s));
         let is_full = self.free_bytes()? < reserve_bytes;
+        // This clock may be behind. Their number is bounded, because another may have been ahead.
+        let later = present.iter().filter(|name| is_later(name, now_s)).take(LATER_FILES_MAX);
+        let kept: BTreeSet<_> = later.chain(files.iter().map(|file| &file.name)).collect();
         for name in &present {
-            if is_full || files.iter().all(|file| file.name != *name) {
+            if is_full || !kept.contains(name) {
                 // The next save tries again.
                 let _ = fs::remove_file(self.dir.join(name));
             }

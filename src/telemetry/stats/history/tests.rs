@@ -253,6 +253,21 @@ fn a_clock_that_was_set_back_does_not_double_the_seconds() {
 }
 
 #[test]
+fn a_start_with_a_clock_that_is_behind_keeps_the_later_pages() {
+    let data = tempfile::tempdir().unwrap();
+    for start_s in [START_S, START_S - 400 * DAY_S] {
+        let mut process = Process::start(data.path(), start_s);
+        process.record("r", start_s, 5);
+        process.save();
+    }
+    let mut corrected = Process::start(data.path(), START_S + 60);
+    corrected.save();
+    corrected.record("r", START_S + 60, 2);
+    assert_eq!(corrected.granted(Tier::HOURS).iter().sum::<u32>(), 7);
+    assert_eq!(files(data.path()).len(), Tier::ALL.len());
+}
+
+#[test]
 fn long_ranges_sort_by_the_whole_range_and_include_deleted_resources() {
     let process = Process::start(Path::new("unused"), START_S);
     for (resource, second, value) in
