@@ -81,6 +81,7 @@ pub const ROUTES: &[(&str, &str, Needs)] = &[
     ("PUT", "/v1/templates/{name}", Needs::Template(Action::Resources)),
     ("PATCH", "/v1/templates/{name}", Needs::Template(Action::Resources)),
     ("DELETE", "/v1/templates/{name}", Needs::Template(Action::Resources)),
+    ("GET", "/v1/templates/{name}/stats", Needs::Template(Action::Read)),
     ("GET", "/v1/stats", Needs::Filtered(Action::Read)),
     ("GET", "/v1/usage", Needs::Usage),
     ("DELETE", "/v1/usage", Needs::Cluster),

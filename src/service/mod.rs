@@ -28,6 +28,7 @@ mod revocation;
 mod router;
 mod scoped;
 mod stats;
+mod template_stats;
 mod templates;
 mod unnamed;
 mod usage;
@@ -52,6 +53,7 @@ pub use lists::{Page, PageQuery, ResourceQuery};
 pub use peers::{ApiHandler, peer_handler};
 pub use router::Attempt;
 pub use stats::{ResourceStatus, SeriesQuery, SeriesReport};
+pub use template_stats::{Examined, Scan};
 pub use templates::template_view;
 pub use usage::UsageReport;
 
@@ -66,6 +68,7 @@ pub struct Service {
     node: Arc<Node>,
     watched_keys: Arc<revocation::WatchedKeys>,
     unnamed: Arc<unnamed::UnnamedDimensions>,
+    scans: Arc<template_stats::Scans>,
 }
 
 /// A result from a group of this node.
@@ -126,7 +129,7 @@ impl fmt::Debug for RequestContext {
 
 impl Service {
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node, watched_keys: Arc::default(), unnamed: Arc::default() }
+        Self { node, watched_keys: Arc::default(), unnamed: Arc::default(), scans: Arc::default() }
     }
 
     pub fn node_id(&self) -> NodeId {

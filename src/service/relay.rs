@@ -14,14 +14,15 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ratequeue_api::caps::HOLD_MS_MAX;
 use ratequeue_api::path::segment;
+use ratequeue_api::{ErrorCode, Problem};
 use ratequeue_limiter::ResourceName;
-use ratequeue_raft::{CallRefused, Calls, NodeId};
+use ratequeue_raft::{CallRefused, Calls, NodeId, SubmitError};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::RequestContext;
+use super::{Attempt, RequestContext, Routed};
 use crate::node::Node;
 use crate::node::peer_calls::{
     ApiCall, ApiReply, Lost, NODES_TRIED_MAX, PeerAnswer, PeerCall, Verdict,
@@ -94,6 +95,12 @@ impl RelayReply {
     fn new(verdict: Verdict, reply: ApiReply, transit: Duration) -> Self {
         let lease = (verdict == Verdict::Done).then(|| LeaseTimes::parse(&reply.body));
         Self { verdict, reply, transit, received: Instant::now(), lease: lease.flatten() }
+    }
+
+    /// Returns true if the other node runs a version without the request's route.
+    fn is_unknown_route(&self) -> bool {
+        let problem = || serde_json::from_slice::<Problem>(&self.reply.body);
+        self.reply.status == 404 && problem().is_ok_and(|it| it.code == ErrorCode::NotFound)
     }
 
     /// Returns an upper bound on the age of the reply.
@@ -226,6 +233,8 @@ pub async fn relay(
                 }
                 refused = Some(reply);
             }
+            // During an upgrade, another node may have the route already.
+            Verdict::Refused if reply.is_unknown_route() => refused = Some(reply),
             Verdict::Done | Verdict::NotFound | Verdict::Refused | Verdict::StorageFull => {
                 return Ok(reply);
             }
@@ -235,6 +244,17 @@ pub async fn relay(
         Some(reply) if lost == RelayError::Unreachable => Ok(reply),
         Some(_) | None => Err(lost),
     }
+}
+
+/// Explains the reply of a region that has not been upgraded to a version with the route.
+///
+/// # Errors
+/// That is the reply, or the attempt had failed.
+pub fn unless_unknown_route<T>(attempt: Attempt<T>) -> Attempt<T> {
+    if matches!(&attempt, Ok(Routed::Relayed(reply)) if reply.is_unknown_route()) {
+        return Err(SubmitError::FeatureNotEnabled { behind: None }.into());
+    }
+    attempt
 }
 
 /// Serves peer RPCs.

@@ -31,6 +31,7 @@ mod resources;
 mod series;
 mod standards;
 mod stats;
+mod template_stats;
 mod templates;
 mod usage;
 mod watching;

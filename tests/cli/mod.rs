@@ -19,6 +19,7 @@ mod providers;
 mod resources;
 mod sharing;
 mod shell;
+mod tenants;
 mod top;
 mod unusable_budgets;
 mod usage;

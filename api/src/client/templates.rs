@@ -7,7 +7,7 @@ use super::{Client, ClientError, param};
 use crate::error::Problem;
 use crate::path;
 use crate::resource::List;
-use crate::template::TemplateDetail;
+use crate::template::{TemplateDetail, TemplateStats};
 
 fn template_path(name: &str) -> String {
     format!("/v1/templates/{}", path::segment(name))
@@ -51,6 +51,15 @@ impl Client {
             }
             result => result.map(Some),
         }
+    }
+
+    /// Returns up to `limit` of the fullest instances of a template, and as many paused ones.
+    pub async fn template_stats(
+        &self,
+        name: &str,
+        limit: u64,
+    ) -> Result<TemplateStats, ClientError> {
+        self.get(&format!("{}/stats?limit={limit}", template_path(name))).await
     }
 
     /// Returns one page of templates, ordered by name.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use ratequeue_api::ResourceDetail;
-use ratequeue_api::client::Client;
+use ratequeue_api::client::{Client, ClientError};
 
 use super::describe_pause;
 use super::view::{LIMIT_TITLES, limit_cells};
@@ -42,6 +42,12 @@ pub struct Filter {
     template: Option<String>,
 }
 
+impl Filter {
+    pub fn is_empty(&self) -> bool {
+        self.prefix.is_none() && self.template.is_none()
+    }
+}
+
 impl List {
     pub async fn run(self) -> Result<Exit, Failed> {
         let (mut views, missing) = all(&self.server.client()?, &self.filter, usize::MAX).await?;
@@ -58,12 +64,32 @@ pub async fn all(
     filter: &Filter,
     enough: usize,
 ) -> Result<(Vec<ResourceDetail>, Option<Failed>), Failed> {
-    let (mut views, mut cursor, mut unreachable) = (Vec::new(), None, BTreeSet::new());
     let prefix = filter.prefix.as_deref().and_then(prefix_of);
     let (prefix, template) = (prefix.as_deref(), filter.template.as_deref());
+    let page = async |cursor: Option<String>| {
+        client.resources_matching(prefix, template, PAGE_ITEMS, cursor.as_deref()).await
+    };
+    pages(page, enough).await
+}
+
+/// Like [`all`], for the resources that are not instances of a template.
+pub async fn without_instances(
+    client: &Client,
+    enough: usize,
+) -> Result<(Vec<ResourceDetail>, Option<Failed>), Failed> {
+    let page = async |cursor: Option<String>| {
+        client.resources_without_instances(PAGE_ITEMS, cursor.as_deref()).await
+    };
+    pages(page, enough).await
+}
+
+async fn pages<F: Future<Output = Result<ratequeue_api::List<ResourceDetail>, ClientError>>>(
+    read: impl Fn(Option<String>) -> F,
+    enough: usize,
+) -> Result<(Vec<ResourceDetail>, Option<Failed>), Failed> {
+    let (mut views, mut cursor, mut unreachable) = (Vec::new(), None, BTreeSet::new());
     loop {
-        let page = client.resources_matching(prefix, template, PAGE_ITEMS, cursor.as_deref()).await;
-        let page = page.map_err(failed)?;
+        let page = read(cursor).await.map_err(failed)?;
         views.extend(page.items);
         unreachable.extend(page.unreachable);
         cursor = page.next_cursor;

@@ -36,7 +36,7 @@ use ratequeue_api::ResourceDetail;
 use ratequeue_api::client::Client;
 use ratequeue_api::detail::StatsDetail;
 
-pub use self::list::{Filter, all, incomplete};
+pub use self::list::{Filter, all, incomplete, without_instances};
 pub use self::pause::describe as describe_pause;
 use super::failed;
 use super::output::{pairs, print, printable};

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use clap::Args;
 use futures::StreamExt;
 use ratequeue_api::ErrorCode;
+use ratequeue_api::client::Client;
 use ratequeue_api::detail::{LimitStatsDetail, StatsDetail};
 use ratequeue_api::lane::LaneStats;
 
 use super::completions::resource_names;
 use super::names::{resource_or_text, text_of};
-use super::output::{Failures, NONE, cell, json, notes, print, table};
+use super::output::{Failures, NONE, cell, json, notes, print, table, warn};
 use super::resource::{pace, usage};
 use super::{Server, duration, failed, resource};
 use crate::exit::{Exit, Failed};
@@ -30,7 +31,7 @@ const RESOURCES_MAX: usize = 1_000;
 /// table. The quota `open` is one that an adaptive resource learns from its provider.
 #[derive(Debug, Args)]
 pub struct Stats {
-    /// Resources to show [default: all]
+    /// Resources to show [default: all, or beyond 1000 those that are not instances of a template]
     #[arg(value_name = "NAME", value_parser = resource_or_text, add = resource_names(), conflicts_with_all = ["prefix", "template"])]
     names: Vec<String>,
     #[command(flatten)]
@@ -49,14 +50,7 @@ impl Stats {
     pub async fn run(self) -> Result<Exit, Failed> {
         let client = self.server.client()?;
         let (names, missing) = if self.names.is_empty() {
-            let (views, missing) = resource::all(&client, &self.filter, RESOURCES_MAX).await?;
-            if views.len() > RESOURCES_MAX {
-                let text = format!(
-                    "more than {RESOURCES_MAX} resources: name the ones to show, or use --prefix"
-                );
-                return Err(Failed::new(Exit::Usage, text));
-            }
-            (views.into_iter().map(|view| view.name).collect(), missing)
+            select(&client, &self.filter).await?
         } else {
             (self.names.clone(), None)
         };
@@ -85,6 +79,31 @@ impl Stats {
         missing.map_or(Ok(()), Err)?;
         failures.sum_up(names.len(), "shown")
     }
+}
+
+/// Lists the resources to show when none is named, and the error for unreachable regions.
+async fn select(
+    client: &Client,
+    filter: &resource::Filter,
+) -> Result<(Vec<String>, Option<Failed>), Failed> {
+    let (mut views, mut missing) = resource::all(client, filter, RESOURCES_MAX).await?;
+    if views.len() > RESOURCES_MAX {
+        let too_many = format!("more than {RESOURCES_MAX} resources");
+        let advice = "`ratequeue template stats NAME` shows the fullest instances of a template";
+        if !filter.is_empty() {
+            let text = format!("{too_many}: name the ones to show, or use --prefix. {advice}");
+            return Err(Failed::new(Exit::Usage, text));
+        }
+        (views, missing) = resource::without_instances(client, RESOURCES_MAX).await?;
+        warn(&if views.len() > RESOURCES_MAX {
+            format!(
+                "{too_many}, so only the first {RESOURCES_MAX} are shown, without instances. Use --prefix for others. {advice}"
+            )
+        } else {
+            format!("{too_many}, so instances are omitted. {advice}")
+        });
+    }
+    Ok((views.into_iter().take(RESOURCES_MAX).map(|view| view.name).collect(), missing))
 }
 
 const TITLES: [&str; 13] = [

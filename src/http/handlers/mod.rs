@@ -11,6 +11,7 @@ pub mod keys;
 pub mod leases;
 pub mod resources;
 pub mod stats;
+pub mod template_stats;
 pub mod templates;
 pub mod usage;
 

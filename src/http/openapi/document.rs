@@ -28,6 +28,7 @@ const OPERATION_IDS: &[(&str, &str, &str)] = &[
     ("put", "/v1/templates/{name}", "putTemplate"),
     ("patch", "/v1/templates/{name}", "patchTemplate"),
     ("delete", "/v1/templates/{name}", "deleteTemplate"),
+    ("get", "/v1/templates/{name}/stats", "getTemplateStats"),
     ("post", "/v1/acquire", "acquireFromPool"),
     ("get", "/v1/leases/{id}", "getLease"),
     ("post", "/v1/leases/{id}/release", "releaseLease"),

@@ -12,7 +12,7 @@ use utoipa_axum::routes;
 
 use super::handlers::{
     acquire, batch, cluster, daily, dashboard, delete_usage, events, keys, leases, resources,
-    stats, templates, usage,
+    stats, template_stats, templates, usage,
 };
 use crate::service::Service;
 
@@ -47,6 +47,7 @@ pub fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(usage::get, usage::set))
         .routes(routes!(templates::list))
         .routes(routes!(templates::get, templates::put, templates::patch, templates::delete))
+        .routes(routes!(template_stats::get))
         .routes(routes!(acquire::acquire))
         .routes(routes!(acquire::acquire_any))
         .routes(routes!(leases::list))

@@ -140,6 +140,22 @@ fn fullness(limit: &LimitUsage) -> (Class, u32) {
     (class, used)
 }
 
+/// Orders limits by their need for attention: budgets that are running out, and then by utilization.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Fullness(Class, u32);
+
+impl Fullness {
+    pub fn of(limit: &LimitUsage) -> Self {
+        let (class, used) = fullness(limit);
+        Self(class, used)
+    }
+
+    /// Returns true from the utilization at which the budget alert fires.
+    pub fn is_nearly_exhausted(self) -> bool {
+        self.0 >= Class::Low
+    }
+}
+
 /// The sort key of an instance. A listed instance wins a tie, so that series do not flap.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank<'a> {

@@ -24,6 +24,7 @@ use crate::telemetry::relayed::RelayedGrants;
 use crate::telemetry::stats::Stats;
 use crate::telemetry::stderr;
 use exposition::{Exposition, MICROS};
+pub use instances::Fullness;
 use instances::Listing;
 pub use process::open_files;
 

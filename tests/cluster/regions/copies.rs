@@ -88,6 +88,18 @@ async fn a_tenant_has_one_cap_and_one_view_in_all_regions() {
     let placements: Vec<&Value> =
         listed["items"].as_array().unwrap().iter().map(|it| &it["placement"]).collect();
     assert_eq!(placements, [GLOBAL]);
+    for (node, _) in MODELS {
+        let stats = cluster.at(node).get("/v1/templates/tenants/stats").await.body;
+        let found =
+            json!([stats["scanned"], stats["fullest"][0]["name"], stats["fullest"][0]["used"]]);
+        assert_eq!(found, json!([1, "tenant:acme", 10_000_000]));
+    }
+    // The template of another region is scanned there.
+    let users = json!({"match": "user:*", "placement": US, "limits": concurrency(1)});
+    cluster.at(2).define("users", users).await;
+    cluster.at(2).granted("user:ann", json!({})).await;
+    let stats = cluster.at(1).get("/v1/templates/users/stats").await;
+    assert_eq!(stats.is(200).body["fullest"][0]["name"], "user:ann");
 
     for command in ["resource usage tenant:acme", "usage --lane acme"] {
         let has_all = async || {

@@ -1,5 +1,7 @@
 //! `ratequeue template`.
 
+mod stats;
+
 use clap::{Args, Subcommand};
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::template::TemplateDetail;
@@ -31,6 +33,7 @@ pub enum Template {
     Set(Box<Set>),
     Get(Get),
     List(List),
+    Stats(stats::Stats),
     Delete(Delete),
 }
 
@@ -73,7 +76,7 @@ pub struct Set {
 
 /// Show a template's settings and its number of instances
 ///
-/// `resource list --template NAME` and `stats --template NAME` show the instances.
+/// `template stats NAME` shows the fullest instances, and `resource list --template NAME` all.
 #[derive(Debug, Args)]
 pub struct Get {
     /// Template name
@@ -120,6 +123,7 @@ impl Template {
             Self::Set(set) => set.run().await,
             Self::Get(get) => get.run().await,
             Self::List(list) => list.run().await,
+            Self::Stats(stats) => stats.run().await,
             Self::Delete(delete) => delete.run().await,
         }
     }
