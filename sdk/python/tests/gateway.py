@@ -19,6 +19,8 @@ class Seen(NamedTuple):
     """The last segment of the path."""
     body: dict[str, Any]
     at: float
+    path: str = ""
+    key: Optional[str] = None
 
 
 Reply = tuple[int, Any]
@@ -30,6 +32,8 @@ class Gateway:
     url: str = ""
     intercept: Callable[[Seen], Optional[Reply]] = lambda seen: None
     rewrite: Callable[[Any], Any] = lambda body: body
+    loses: Callable[[Seen], bool] = lambda seen: False
+    """Selects requests that take effect, but whose outcome the client does not learn."""
     seen: list[Seen] = field(default_factory=list)
 
     def bodies(self, action: str) -> list[dict[str, Any]]:
@@ -47,9 +51,12 @@ def gateway(node: str) -> Iterator[Gateway]:
     class Handler(BaseHTTPRequestHandler):
         def handle_request(self) -> None:
             content = self.rfile.read(int(self.headers.get("content-length", 0)))
-            seen = Seen(self.path.rpartition("/")[2], json.loads(content or b"{}"), time.monotonic())
+            action, key = self.path.rpartition("/")[2], self.headers.get("idempotency-key")
+            seen = Seen(action, json.loads(content or b"{}"), time.monotonic(), self.path, key)
             state.seen.append(seen)
             status, body = state.intercept(seen) or self.forward(content)
+            if state.loses(seen):
+                status, body = problem(503, "unknown-outcome")
             encoded = body if isinstance(body, bytes) else json.dumps(body).encode()
             self.send_response(status)
             self.send_header("content-length", str(len(encoded)))

@@ -7,7 +7,7 @@ from typing import Any, Optional, Union
 
 from .._core.cold_start import Turn
 from .._core.log import warn_once
-from .._core.wire import Load
+from .._core.wire import Load, Members
 from .._providers.estimates import has_only_provider_quotas
 from .._providers.maximum import reserve
 from .._providers.response import ProviderResponse
@@ -54,17 +54,18 @@ async def _has_only_provider_quotas(client: AsyncClient, attempt: Attempt, turn:
 async def _read_first(client: AsyncClient, candidates: Sequence[Attempt], turn: Turn) -> None:
     """Waits until the candidates' resources are known, or cannot be read."""
     core, names = client._core, [attempt.resource for attempt in candidates]
-    if not all(map(core.known.get, names)):
+    # A pool across regions does not wait for the reads of the regions that it only overflows into.
+    if not all(map(core.known.get, core.placements.split(names)[0].resources)):
         runner, cold_start = await client._runners.current(), candidates[0].estimates(core).cold_start
         await runner.run(cold_start.wait(turn, lambda: core.read_unknown(names), core.clock))
 
 
 async def acquire_any(
-    client: AsyncClient, candidates: Sequence[Attempt], options: Mapping[str, Any]
+    client: AsyncClient, candidates: Sequence[Attempt], options: Mapping[str, Any], whole_pool: Sequence[str] = ()
 ) -> tuple[Attempt, Lease]:
     """Acquires the resource of whichever candidate is free first, and starts that attempt."""
     by_resource = {attempt.resource: attempt for attempt in candidates}
-    target = list(by_resource) if candidates[0].pooled else candidates[0].resource
+    target = Members(by_resource, whole_pool) if candidates[0].pooled else candidates[0].resource
     turn = Turn()
     try:
         reserved = await _load_with_maximum(client, candidates, turn)

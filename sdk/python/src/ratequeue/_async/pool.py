@@ -61,12 +61,13 @@ class AsyncRouter:
     ) -> Any:
         deployments = self._deployments
         untried = [Candidate(client._core, member, plan, options.url) for member in deployments.members]
+        pool = [each.attempt.resource for each in untried]
         settings = plan.options
         failure: Optional[Exception] = None
         while True:
             may_retry = deployments.is_retryable(failure)
             try:
-                candidate, lease = await _acquire(client, untried, settings, last_resort=not may_retry)
+                candidate, lease = await _acquire(client, untried, pool, settings, last_resort=not may_retry)
             except RateQueueError as error:
                 if failure is not None and may_retry and isinstance(error, _NOT_GRANTED):
                     raise failure from None
@@ -123,18 +124,22 @@ class AsyncRouter:
 
 
 async def _acquire(
-    client: AsyncClient, untried: Sequence[Candidate], settings: Mapping[str, Any], last_resort: bool
+    client: AsyncClient,
+    untried: Sequence[Candidate],
+    pool: Sequence[str],
+    settings: Mapping[str, Any],
+    last_resort: bool,
 ) -> tuple[Candidate, Lease]:
     """Acquires a deployment that is up. As a ``last_resort``, when none of those grants, takes a free one that is down."""
     chosen, winner = preferred(untried, client._core.clock()), None
     try:
-        winner, lease = await _acquire_up(client, chosen, settings)
+        winner, lease = await _acquire_up(client, chosen, pool, settings)
     except _NOT_GRANTED as error:
         others = [each for each in untried if each not in chosen]
         if not (others and last_resort):
             raise
         try:
-            winner, lease = await _acquire_named(client, others, {**settings, "timeout": 0})
+            winner, lease = await _acquire_named(client, others, pool, {**settings, "timeout": 0})
         except _NOT_GRANTED:
             raise error from None
     finally:
@@ -145,11 +150,11 @@ async def _acquire(
 
 
 async def _acquire_up(
-    client: AsyncClient, candidates: Sequence[Candidate], settings: Mapping[str, Any]
+    client: AsyncClient, candidates: Sequence[Candidate], pool: Sequence[str], settings: Mapping[str, Any]
 ) -> tuple[Candidate, Lease]:
     """Acquires any of the candidates. The grant of one that has gone down during the wait is given up for the others."""
     while True:
-        winner, lease = await _acquire_named(client, candidates, settings)
+        winner, lease = await _acquire_named(client, candidates, pool, settings)
         candidates = [each for each in candidates if not each.health.is_down]
         if winner in candidates or winner.is_probe or not candidates:
             return winner, lease
@@ -157,11 +162,11 @@ async def _acquire_up(
 
 
 async def _acquire_named(
-    client: AsyncClient, candidates: Sequence[Candidate], settings: Mapping[str, Any]
+    client: AsyncClient, candidates: Sequence[Candidate], pool: Sequence[str], settings: Mapping[str, Any]
 ) -> tuple[Candidate, Lease]:
     """Acquires any of the candidates. One whose resource does not exist gets its other name."""
     try:
-        attempt, lease = await attempts.acquire_any(client, [each.attempt for each in candidates], settings)
+        attempt, lease = await attempts.acquire_any(client, [each.attempt for each in candidates], settings, pool)
     except NotFound as error:
         if error.budget:
             raise
@@ -172,7 +177,7 @@ async def _acquire_named(
                 renamed = True
         if not renamed:
             raise
-        attempt, lease = await attempts.acquire_any(client, [each.attempt for each in candidates], settings)
+        attempt, lease = await attempts.acquire_any(client, [each.attempt for each in candidates], settings, pool)
     return next(each for each in candidates if each.attempt is attempt), lease
 
 

@@ -23,11 +23,13 @@ from .log import log, warn_once
 from .lru import LruMap
 from .nodes import Nodes
 from .outbox import OUTBOX
+from .placements import Placements
 from .polls import PARK_MAX, PARK_MIN
 from .resource import open_limits
 from .responses import LeaseView
 from .retry import PollInterrupted
 from .settings import OnUnavailable, Settings
+from .split import OnQueued, SplitAcquire
 from .wire import AcquireRequest, Request, Response
 
 GRACE = 5.0
@@ -112,6 +114,8 @@ class Attempt:
     has_fallback: bool = False
     first: Optional[retry.FirstAttempt] = None
     """The result of the straight path, with which the flow continues."""
+    part: Optional[AcquireRequest] = None
+    """The request that the other fields describe, if the pool is split."""
 
     @property
     def needs_cleanup(self) -> bool:
@@ -139,6 +143,7 @@ class Core:
         self.clock = clock
         self.deferred = DeferredCleanups(clock, settings.retry_timeout)
         self.known = LimitsCache(clock)
+        self.placements = Placements()
         self._stats = LimitsCache(clock)
         """The stats of resources with open quotas, whose pace ``local()`` needs."""
         self._learned: LruMap[Any] = LruMap(RESOURCES_MAX)
@@ -157,6 +162,7 @@ class Core:
         self._lock = threading.Lock()
         self._limiters.clear()
         self.known.after_fork()
+        self.placements.after_fork()
         self._stats.after_fork()
         self.nodes = Nodes(self.settings.urls)
         self.deferred = DeferredCleanups(self.clock, self.settings.retry_timeout)
@@ -207,7 +213,7 @@ class Core:
             if isinstance(choice, Local) or now < self._down(request, choice):
                 return None
             budget = min(budget, FALLBACK_AFTER)
-        if now >= self.nodes.probe_at:
+        if now >= self.nodes.probe_at or self.placements.splits(request):
             return None
         http = request.http(0, choice != "deny")
         url = self.nodes.first(http.subject)
@@ -245,7 +251,7 @@ class Core:
             yield Probe(probes.fail_back(self.nodes, self.clock))
         try:
             if choice == "deny":
-                return (yield from self._acquire(request, attempt, began, budget, wire.HOLD_MS_MAX))
+                return (yield from self._acquire_or_split(request, attempt, began, budget, wire.HOLD_MS_MAX))
             return (yield from self._acquire_or_fall_back(request, attempt, began, min(budget, FALLBACK_AFTER), choice))
         except RateQueueError:
             yield from self._abandon_in_background(request, attempt)
@@ -260,7 +266,7 @@ class Core:
         while True:
             if attempt.first is not None or self.clock() >= self._down(request, choice):
                 try:
-                    grant = yield from self._acquire(request, attempt, began, budget, wire.HOLD_MS_FALLBACK)
+                    grant = yield from self._acquire_or_split(request, attempt, began, budget, wire.HOLD_MS_FALLBACK)
                 except Unavailable as unavailable:
                     cause, is_first = unavailable, self._mark_down(request.name)
                 else:
@@ -284,8 +290,41 @@ class Core:
                 yield from self._abandon_in_background(request, attempt)
                 return degraded
 
+    def _acquire_or_split(
+        self, request: AcquireRequest, attempt: Attempt, began: float, budget: float, hold_ms: int
+    ) -> Flow[Grant]:
+        """Acquires from the cluster. A pool that turns out to have several placements is left to :mod:`.split`."""
+        deadline = began + request.wait + GRACE
+        if attempt.first is not None or not self.placements.splits(request):
+            try:
+                return (yield from self._acquire(request, attempt, began, deadline, budget, hold_ms))
+            except RateQueueError as error:
+                if not self.placements.learn(request, error):
+                    raise
+
+        def acquire_part(part: AcquireRequest, seconds: float, on_queued: OnQueued) -> Flow[Grant]:
+            attempt.part, attempt.was_extended = part, False
+            try:
+                return (yield from self._acquire(part, attempt, self.clock(), deadline, seconds, hold_ms, on_queued))
+            except RateQueueError:
+                yield from self._abandon_in_background(part, attempt)
+                attempt.part = None
+                raise
+
+        yield from self._abandon_in_background(request, attempt)
+        return (
+            yield from SplitAcquire(self.placements, self.nodes, self.clock, acquire_part, request, began).run(budget)
+        )
+
     def _acquire(
-        self, request: AcquireRequest, attempt: Attempt, began: float, budget: float, hold_ms_usual: int
+        self,
+        request: AcquireRequest,
+        attempt: Attempt,
+        began: float,
+        deadline: float,
+        budget: float,
+        hold_ms_usual: int,
+        on_queued: Optional[OnQueued] = None,
     ) -> Flow[Grant]:
         """Acquires from the cluster, and polls until the lease is granted or the timeout ends."""
         # The first request is not a long poll, so that a waiter learns its lease id and position at once.
@@ -293,7 +332,6 @@ class Core:
         interrupted: Optional[PollInterrupted] = None
         failing_since, requeues = float("inf"), 0
         waiter: Optional[polls.Waiter] = None
-        deadline = began + request.wait + GRACE
         try:
             while True:
                 started = self.clock() if attempt.first is None else began
@@ -330,6 +368,8 @@ class Core:
                 if self.clock() > deadline - LAST_POLL:
                     raise WaitTimeout(f"{request.name}: still queued after {request.wait:g} s. Use a longer timeout.")
 
+                if on_queued is not None:
+                    yield from on_queued(lease)
                 waiter = waiter or polls.Waiter(request.queue, attempt.slots_max)
                 waiter.polled_at = started
                 yield Progress(lease.position, lease.retry_after)
@@ -493,6 +533,7 @@ class Core:
 
         A known lease enters the outbox at once, because the flow may never finish, and a waiter that is granted later is billed.
         """
+        request = attempt.part or request
         if (lease_id := attempt.lease_id) is None:
             return self._abandon_by_key(request, attempt, budget)
         return self._release_abandoned(self._unused_release(request, lease_id, attempt.was_extended), attempt, budget)

@@ -12,7 +12,7 @@ import math
 import numbers
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Callable, Optional, Union
 from urllib.parse import quote
@@ -152,6 +152,13 @@ class AcquireRequest:
     """Overrides the client's ``retry_timeout``."""
     has_given_key: bool = False
     """The caller chose the key, which must therefore name at most one lease."""
+    whole_pool: tuple[str, ...] = ()
+    """The resources, and any members that a wrapped pool has left out."""
+
+    def for_part(self, resources: tuple[str, ...], wait: float) -> AcquireRequest:
+        """Returns a new request for some members of a pool."""
+        fields = {**self.fields, "wait_ms": min(math.ceil(wait * 1000), DURATION_MS_MAX)}
+        return replace(self, resources=resources, key=new_key(), fields=fields, wait=wait)
 
     def renew(self, wait_left: float) -> None:
         """Makes this a request for a new queue position."""
@@ -168,7 +175,7 @@ class AcquireRequest:
 
     @property
     def subject(self) -> str:
-        """The routing key. All members of a pool have the same leader."""
+        """The routing key. All members of a pool that the server accepts have the same leader."""
         return resource_subject(self.resources[0])
 
     @property
@@ -245,7 +252,10 @@ def acquire_request(
     if key is not None and not (isinstance(key, str) and _KEY.match(key)):
         raise ConfigurationError("idempotency_key: expected 1 to 128 visible ASCII characters")
     retry_seconds = None if retry_timeout is None else check_retry_timeout(retry_timeout)
-    return AcquireRequest(resources, key or new_key(), fields["load"], fields, wait_ms / 1000, retry_seconds, bool(key))
+    pool = resource.whole_pool if isinstance(resource, Members) else resources
+    return AcquireRequest(
+        resources, key or new_key(), fields["load"], fields, wait_ms / 1000, retry_seconds, bool(key), pool
+    )
 
 
 def check_retry_timeout(duration: Duration) -> float:
@@ -303,6 +313,14 @@ def check_name(resource: str, kind: str = "resource") -> str:
 @functools.lru_cache(maxsize=1024)
 def resource_path(resource: str) -> str:
     return f"/v1/resources/{quote(resource, safe='')}"
+
+
+class Members(list[str]):
+    """The members of a wrapped pool that one request may still go to."""
+
+    def __init__(self, names: Iterable[str], whole_pool: Iterable[str]) -> None:
+        super().__init__(names)
+        self.whole_pool = tuple(dict.fromkeys([*self, *whole_pool]))
 
 
 class Reservation(dict[str, int]):
