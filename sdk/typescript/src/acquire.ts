@@ -18,6 +18,7 @@ import { type LongPolls, PARK_MS, type Waiter } from "./polls.js";
 import { Release } from "./release.js";
 import type { Releases } from "./releases.js";
 import { endsAcquire, foreign, leaseOf, NOT_ENABLED, OVERLOADED } from "./replies.js";
+import { type OnQueued, SplitAcquisition } from "./split.js";
 import { now, type Signal, sleep } from "./time.js";
 import type { Call, NoReply, Reply } from "./transport.js";
 import type { AcquireOptions, LeaseView, Load, Target } from "./types.js";
@@ -44,6 +45,11 @@ const REQUEUES_MAX = 3;
 const ACQUIRE_BATCH = "/v1/acquire:batch";
 /** The server's default. */
 const PRIORITY = 5;
+
+export interface PoolOptions extends AcquireOptions {
+  /** All resources of a pool of deployments, of which one request may have left some out. */
+  wholePool?: readonly string[];
+}
 
 export interface Grant {
   view: LeaseView;
@@ -94,13 +100,18 @@ export class Acquisition {
   #first: Attempt | undefined;
   #mayBeExtended = false;
   hasFallback = false;
+  /** The end of the timeout and its grace period. A part of a split pool has that of the whole call. */
+  #deadline: number;
+  #onQueued: OnQueued | undefined;
+  /** Set once the pool is split, from when only its parts have leases. It holds the part that has granted. */
+  #split: { granted?: Acquisition } | undefined;
 
   constructor(
     private readonly cluster: Cluster,
     private readonly releases: Releases,
     private readonly polls: LongPolls,
     target: Target,
-    options: AcquireOptions,
+    private readonly options: PoolOptions,
     readonly signal: Signal,
   ) {
     const { load = 1, timeoutMs = Infinity, priority, ttlMs, metadata, idempotencyKey } = options;
@@ -111,6 +122,7 @@ export class Acquisition {
     this.timeoutMs =
       timeoutMs === Infinity ? validate.DURATION_MS_MAX : validate.checkDuration("timeoutMs", timeoutMs, 0);
     this.ttlMs = ttlMs === undefined ? undefined : validate.checkDuration("ttlMs", ttlMs, 1);
+    this.#deadline = this.began + this.timeoutMs + GRACE_MS;
     this.#onWait = options.onWait;
     this.#priority = priority === undefined ? undefined : validate.checkInteger("priority", priority, 0, 9);
     const isPool = this.resources.length > 1;
@@ -140,12 +152,50 @@ export class Acquisition {
   }
 
   /** Acquires, and waits in the queue across requests and nodes. Call `abandon` after a failure. */
-  async run(patienceMs: number, holdMsUsual: number): Promise<Grant> {
+  run(patienceMs: number, holdMsUsual: number): Promise<Grant> {
+    const { wholePool = this.resources } = this.options;
+    if (wholePool.length === 1 || this.#hasGivenKey) return this.#runWhole(patienceMs, holdMsUsual);
+    return this.#runPool(wholePool, patienceMs, holdMsUsual);
+  }
+
+  /** A pool that turns out to have several placements is left to `split.ts`. */
+  async #runPool(wholePool: readonly string[], patienceMs: number, holdMs: number): Promise<Grant> {
+    const { cluster, releases, polls, resources, began, timeoutMs, signal } = this;
+    if (!this.#split && !cluster.placements.splits(wholePool)) {
+      try {
+        return await this.#runWhole(patienceMs, holdMs);
+      } catch (error) {
+        if (!cluster.placements.learn(error)) throw error;
+      }
+    }
+    this.abandon();
+    const split: { granted?: Acquisition } = {};
+    this.#split = split;
+
+    const acquire = async (names: string[], waitMs: number, budgetMs: number, onQueued: OnQueued) => {
+      const options = { ...this.options, load: this.load, timeoutMs: waitMs };
+      const part = new Acquisition(cluster, releases, polls, names, options, signal);
+      [part.hasFallback, part.#deadline, part.#onQueued] = [this.hasFallback, this.#deadline, onQueued];
+      try {
+        const grant = await part.#runWhole(budgetMs, holdMs);
+        split.granted = part;
+        return grant;
+      } catch (error) {
+        part.abandon();
+        throw error;
+      }
+    };
+    const queue = `${this.#priority ?? PRIORITY} ${this.lane}`;
+    const call = { resources, wholePool, queue, began, timeoutMs, signal, acquire };
+    return new SplitAcquisition(cluster, call).run(patienceMs);
+  }
+
+  async #runWhole(patienceMs: number, holdMsUsual: number): Promise<Grant> {
     this.signal.throwIfAborted();
     // With a fallback, such a failure could start an outage.
     this.#call.failsFast = this.timeoutMs === 0 && !this.hasFallback;
     if (!this.#isNodeOverloaded) {
-      const leftMs = Math.max(this.began + this.timeoutMs + GRACE_MS - now(), LAST_POLL_MS);
+      const leftMs = Math.max(this.#deadline - now(), LAST_POLL_MS);
       const first = this.cluster.start(this.#call, Math.min(attemptMs(patienceMs), leftMs), this.signal);
       try {
         const grant = this.#immediateGrant(await first.result);
@@ -205,7 +255,7 @@ export class Acquisition {
 
   async #queue(patienceMs: number, holdMsUsual: number): Promise<Grant> {
     let holdMsMax = HOLD_MS.max;
-    const deadline = this.began + this.timeoutMs + GRACE_MS;
+    const deadline = this.#deadline;
     // The first request is no long poll, so that the client learns the lease id at once.
     let holdMs = 0;
     let interrupted: PollInterrupted | undefined;
@@ -232,6 +282,7 @@ export class Acquisition {
           throw new WaitTimeout(`${this.name}: still queued after ${this.timeoutMs} ms. Raise timeoutMs.`);
         }
 
+        this.#onQueued?.(view);
         const retryAfterMs = view.retry_after_ms ?? 0;
         this.#onWait?.({ position: view.position ?? 0, retryAfterMs });
         if (interrupted?.url === reply.url) {
@@ -391,7 +442,8 @@ export class Acquisition {
 
   /** Releases, in the background, any lease or queue position that this acquire left behind. */
   abandon(): void {
-    if (this.#lease === undefined && !this.#uncertain) return;
+    this.#split?.granted?.abandon();
+    if (this.#split || (this.#lease === undefined && !this.#uncertain)) return;
     this.#call.failsFast = false;
     if (!(this.#isNodeOverloaded && this.#defer())) this.cluster.background(this.#release());
   }

@@ -16,6 +16,7 @@ import { Batcher } from "./batch.js";
 import { Blocked, messageOf, type RateQueueError, Unavailable } from "./errors.js";
 import { Nodes } from "./nodes.js";
 import { Outages } from "./outages.js";
+import { Placements } from "./placements.js";
 import { Probes } from "./probes.js";
 import { Recent } from "./recent.js";
 import { errorOf, NOT_ENABLED, OVERLOADED, retryAfterOf } from "./replies.js";
@@ -87,6 +88,7 @@ export class Cluster {
   readonly nodes: Nodes;
   readonly probes: Probes;
   readonly outages: Outages;
+  readonly placements = new Placements();
   /** The time at which a node last decided an acquire, by resource or pool. */
   readonly servedAt = new Recent<number>();
   readonly closed = new Cancellation();

@@ -104,13 +104,14 @@ export async function acquire(context: Context, routes: Route[], options: Acquir
 
 /** Calls `start` once the resources are known, or cannot be read. */
 function whenRead<T>(
-  { estimator, cache }: Context,
+  { estimator, cache, cluster }: Context,
   routes: Route[],
   { signal }: AcquireOptions,
   start: () => Promise<T>,
 ): Promise<T> {
   const resources = resourcesOf(routes);
-  return resources.every((name) => cache.known(name))
+  // A pool across regions does not wait for the reads of the regions that it only overflows into.
+  return cluster.placements.split(resources)[0]?.resources.every((name) => cache.known(name))
     ? start()
     : estimator.coldStarts.run(resources, signal, start);
 }

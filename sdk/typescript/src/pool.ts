@@ -1,5 +1,6 @@
 /** One request in a pool: chooses among the deployments, and moves on when one of them fails. */
 
+import type { PoolOptions } from "./acquire.js";
 import { PROVIDERS } from "./data.generated.js";
 import { Blocked, LoadTooLarge, NotFound } from "./errors.js";
 import { Health } from "./health.js";
@@ -70,7 +71,8 @@ interface Result {
 
 /** Tries each deployment at most once. The SDK's own retry then starts over. */
 export async function runPool(context: Context, job: PoolJob, reject: Reject): Promise<Response> {
-  let { choices, options } = job;
+  let { choices } = job;
+  let options: PoolOptions = { ...job.options, wholePool: choices.map(({ route }) => route.resource) };
   let failure: Result | undefined;
   for (;;) {
     let granted: Granted & { choice: Choice };

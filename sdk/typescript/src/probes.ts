@@ -12,7 +12,7 @@ import type { Transport } from "./transport.js";
 import { outliveRequest } from "./workerd.js";
 
 /** A health check should end between an acquire's first timeout and its fallback. */
-const TIMEOUT_MS = { "/readyz": 2000, "/healthz": 1000 };
+const TIMEOUT_MS = { ready: 2000, health: 1000 };
 /** The longest extension of a timeout. A measurement may include a pause of the process. */
 const CONNECT_MS_MAX = 5000;
 
@@ -44,22 +44,22 @@ export class Probes {
 
   async #checkReady(url: string): Promise<number | undefined> {
     const sentAt = now();
-    const status = await this.#status(url, "/readyz");
+    const status = await this.status(url, "/readyz", TIMEOUT_MS.ready);
     if (passes(status)) this.nodes.responded(url, sentAt);
     return status;
   }
 
   async #checkReachable(url: string): Promise<void> {
     const sentAt = now();
-    if (passes(await this.#status(url, "/healthz"))) this.nodes.reachable(url);
+    if (passes(await this.status(url, "/healthz", TIMEOUT_MS.health))) this.nodes.reachable(url);
     else this.nodes.unreachable(url, sentAt);
   }
 
   /** Sends a probe on a new connection, because a node may serve its old ones and accept no more. */
-  async #status(url: string, path: keyof typeof TIMEOUT_MS): Promise<number | undefined> {
+  async status(url: string, path: string, limitMs: number): Promise<number | undefined> {
     const call = { method: "GET", path, subject: "", headers: { connection: "close" }, isProbe: true };
     // A new connection may be slow while pooled connections work.
-    const timeoutMs = TIMEOUT_MS[path] + Math.min(this.transport.connectMs.get(url) ?? 0, CONNECT_MS_MAX);
+    const timeoutMs = limitMs + Math.min(this.transport.connectMs.get(url) ?? 0, CONNECT_MS_MAX);
     // Only the closing of the client rejects a probe.
     const reply = await this.transport.send(url, call, timeoutMs, this.closed).catch(() => undefined);
     return reply && "status" in reply ? reply.status : undefined;
