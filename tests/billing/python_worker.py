@@ -162,6 +162,8 @@ async def run_async(url: str, nodes: str) -> None:
         command = json.loads(line)
         for call in command.get("start", ()):
             tasks[call["lane"]] = asyncio.create_task(send_async(sdks, call))
+        # A task that is cancelled before its first step would emit no outcome.
+        await asyncio.sleep(0)
         for lane in command.get("cancel", ()):
             tasks[lane].cancel()
 

@@ -72,10 +72,7 @@ class Run:
 
     async def play(self, faults: Iterable[str]) -> None:
         try:
-            for tenant in TENANTS:
-                await self._api("PUT", f"resources/tenant:{tenant}", json=budget())
-            for name in PRICES:
-                await self._api("PUT", f"resources/{name}", json=resource(name))
+            await self._define()
             for fault in faults:
                 began = time.monotonic()
                 await self._round(fault)
@@ -84,6 +81,12 @@ class Run:
                 self.violations.append("the monthly rows differ from the daily rows")
         finally:
             await asyncio.gather(self._http.aclose(), *(worker.kill() for worker in self._workers))
+
+    async def _define(self) -> None:
+        for tenant in TENANTS:
+            await self._api("PUT", f"resources/tenant:{tenant}", json=budget())
+        for name in PRICES:
+            await self._api("PUT", f"resources/{name}", json=resource(name))
 
     async def _round(self, fault: str) -> None:
         await self._start_workers()
@@ -97,7 +100,9 @@ class Run:
         if fault in PAUSED_BACKLOG:
             await self._control_backlogs("resume")
         await self._ended(requests)
+        await self._settle()
 
+    async def _settle(self) -> None:
         # Leases expire and reports arrive in the background. Earlier violations would only delay the run.
         known, deadline = set(self.violations), time.monotonic() + SETTLE_S
         while True:

@@ -8,6 +8,7 @@ request that is billed too much cannot hide another that is billed too little.
     ledger.py     the mock provider, which plays each ending and records what it served
     workers.py    the worker processes: python_worker.py and sdk/typescript/test/billing-worker.ts
     rounds.py     one round of requests for each fault
+    partitions.py the rounds of a pool across regions, which need root
     charges.py    the charges that docs/costs.md allows for the ledger's entries
 
 A seed fixes the requests and the faults, but not their timing. `make billing SEED=7 SEEDS=1` repeats one.
@@ -15,15 +16,19 @@ Half of the seeds release in the background (2, 3, 6, 7, ...), and all do with R
 """
 
 import asyncio
+import math
 import os
 import random
 import subprocess
 from collections import Counter
+from pathlib import Path
 
 import pytest
 from availability.overload.slowdown import Slowdown
-from endings import ENDINGS, WORKERS, Workload
+from endings import ENDINGS, POOL, WORKERS, Workload
+from launcher.namespaced import across_regions
 from ledger import Provider
+from partitions import PARTITIONS, POOL_WORKERS, PartitionedRun
 from ratequeue.testing import find_binary
 from rounds import DEATHS, FAULTS, Run
 from workers import Setup, build_typescript
@@ -62,9 +67,29 @@ def test_long(seed, script, tmp_path):
     check(seed, [*others, last], script, tmp_path)
 
 
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + math.ceil(SEEDS / 2)))
+def test_long_across_regions(seed, script, tmp_path):
+    faults = random.Random(seed).sample(PARTITIONS, len(PARTITIONS))
+    with across_regions(Path(find_binary()), regions=3, nodes=1, rtt_ms=120) as cluster:
+        cluster.urls = {node: cluster.client(node).url for node in cluster.addresses}
+        cluster.url = cluster.urls[1]
+        requests = play_rounds(PartitionedRun, seed, faults, cluster, None, script, tmp_path)
+    used = {(each.worker, attempt.resource) for each in requests for attempt in each.attempts}
+    assert used >= {(worker, name) for worker in POOL_WORKERS for name in POOL}
+    assert any(each.outcome == "cancelled" and not each.attempts for each in requests)
+
+
 def check(seed, faults, script, directory):
-    workload, slowdown = Workload(seed), Slowdown(directory)
-    cluster = SlowedCluster(directory, slowdown)
+    slowdown = Slowdown(directory)
+    with SlowedCluster(directory, slowdown) as cluster:
+        cluster.start()
+        check_coverage(play_rounds(Run, seed, faults, cluster, slowdown, script, directory))
+    subprocess.run([find_binary(), "verify-log", "--data", cluster.data_of(1)], check=True, stdout=subprocess.DEVNULL)
+
+
+def play_rounds(make_run, seed, faults, cluster, slowdown, script, directory):
+    """Fails if the bill has a violation, and otherwise returns the requests."""
+    workload = Workload(seed)
     in_background = seed % 4 >= 2 or os.environ.get("RATEQUEUE_BACKGROUND_RELEASE") == "1"
 
     async def play():
@@ -72,7 +97,7 @@ def check(seed, faults, script, directory):
         server = await asyncio.start_server(provider.serve, "127.0.0.1", 0, backlog=1024)
         url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
         setup = Setup(directory, script, url, cluster.url, in_background)
-        run = Run(seed, cluster, slowdown, workload, provider, setup)
+        run = make_run(seed, cluster, slowdown, workload, provider, setup)
         try:
             await run.play(faults)
         finally:
@@ -80,14 +105,11 @@ def check(seed, faults, script, directory):
             print_violations(run.violations, directory)
         return run
 
-    with cluster:
-        cluster.start()
-        run = asyncio.run(play())
+    run = asyncio.run(play())
     print(f"seed {seed}, background release {in_background}: {figures(workload.requests.values(), run.rows)}")
     if run.violations:
         pytest.fail(f"seed {seed} has {len(run.violations)} violations; the logs are in {directory}", pytrace=False)
-    check_coverage(workload.requests.values())
-    subprocess.run([find_binary(), "verify-log", "--data", cluster.data_of(1)], check=True, stdout=subprocess.DEVNULL)
+    return workload.requests.values()
 
 
 def check_coverage(requests):
