@@ -4,6 +4,8 @@
 //! placement, the router reads the catalog linearizably and tries again. The first attempt had no
 //! effect in that case.
 
+use std::time::Duration;
+
 use ratequeue_limiter::{Acquire, LeaseId, Reply, ResourceName};
 use ratequeue_raft::{Applied, Group};
 
@@ -13,6 +15,9 @@ use super::{Decided, RequestContext, Routed};
 use crate::config::GLOBAL;
 use crate::node::peer_calls::Verdict;
 use crate::node::{Member, Node};
+
+/// Longest wait for the global group to confirm that a pool has several placements.
+const MISMATCH_CHECK_MAX: Duration = Duration::from_secs(1);
 
 /// The kind of a request, as far as it affects routing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,14 +123,22 @@ impl<'a> Router<'a> {
         if acquire.alternatives.is_empty() {
             return self.by_resource(&acquire.resource, handle).await;
         }
-        if let Ok(Some(placement)) = placement_of(self.member, acquire) {
-            let attempt = self.at(&placement, &handle).await?;
+        let known = placement_of(self.member, acquire);
+        if let Ok(Some(placement)) = &known {
+            let attempt = self.at(placement, &handle).await?;
             if !is_absent(&attempt) {
                 return attempt;
             }
         }
 
-        self.member.global.read_barrier().await?;
+        let barrier = self.member.global.read_barrier();
+        if known.is_ok() {
+            barrier.await?;
+        } else {
+            // A client splits its pool after a mismatch, and needs that most while a region is lost.
+            // So the local catalog decides if the global group does not respond.
+            let _ = tokio::time::timeout(MISMATCH_CHECK_MAX, barrier).await;
+        }
         let Some(placement) = placement_of(self.member, acquire)? else {
             return self.unlocated(&acquire.resource, &handle).await?;
         };

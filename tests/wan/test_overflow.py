@@ -83,9 +83,6 @@ def test_a_backlog_uses_both_regions(kind, tmp_path):
         alone, both = play("alone", ["eu"]), play("both", ["eu", "us"])
         assert both["seconds"] <= 0.75 * alone["seconds"]
 
-        if kind == "typescript":
-            # Each backlog has a new process, which cannot learn the placements while the global group is down.
-            return
         tag = f"op{os.getpid()}"
         net.cut(tag, [2])
         cut = play("cut", ["eu", "us"])

@@ -85,7 +85,7 @@ export function isBetter(
 /**
  * The placements of pool members, and the state of each placement.
  *
- * No entry expires, because a node cannot report a mismatch while the global group has no quorum.
+ * No entry expires, because a mismatch costs a round trip to the global leader.
  */
 export class Placements {
   readonly #placements = new Recent<string>(ENTRIES_MAX);

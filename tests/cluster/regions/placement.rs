@@ -5,7 +5,7 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{AP, ENTRY_NODES, EU, REGIONS, US, nine_nodes};
+use super::{AP, ENTRY_NODES, EU, REGIONS, US, local_regions, nine_nodes};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, stdout};
 use crate::harness::{ApiResponse, concurrency, eventually, run};
 use crate::machine_lock::MachineLock;
@@ -390,4 +390,19 @@ fn names_and_placements(page: &ApiResponse) -> Vec<(String, String)> {
 
 fn to_owned_pairs(names: &[(String, &str)]) -> Vec<(String, String)> {
     names.iter().map(|(name, placement)| (name.clone(), (*placement).to_owned())).collect()
+}
+
+#[tokio::test]
+async fn a_pool_reports_its_placements_while_the_global_group_has_no_majority() {
+    let _machine = MachineLock::shared();
+    let mut cluster = local_regions(&[(EU, 1), (US, 1)]).await;
+    create_in(&cluster, 1, "far", US).await;
+    create_in(&cluster, 1, "near", EU).await;
+    cluster.at(1).get("/v1/resources/far").await.is(200);
+    cluster.node_mut(2).kill().await;
+
+    let mixed = cluster.at(1).post("/v1/acquire", json!({"any_of": ["near", "far"]})).await;
+    mixed.problem(422, "placement-mismatch");
+    assert!(mixed.str("detail").contains(&format!("far is in {US}")), "{}", mixed.body);
+    cluster.at(1).granted("near", json!({})).await;
 }

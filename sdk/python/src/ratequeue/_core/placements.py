@@ -82,7 +82,7 @@ def is_better(other: Queue, own: Queue, position: int, retry_after: float, now: 
 class Placements:
     """The placements of pool members, and the state of each placement. Thread-safe.
 
-    No entry expires, because a node cannot report a mismatch while the global group has no quorum.
+    No entry expires, because a mismatch costs a round trip to the global leader.
     """
 
     def __init__(self) -> None:
