@@ -307,6 +307,7 @@ fuzz: setup-test ## Fuzz every decoder of outside input, each for SECONDS=600
 members: debug-build ## Kill nodes at every step of membership changes (over an hour)
 	scripts/members/kill.py
 	scripts/members/grow.py
+	scripts/members/restore.py
 
 chaos: setup-system release-build ## Run clusters under faults and check their histories: SEED=n
 	scripts/chaos/run --short $(if $(SEED),--seed $(SEED)) --seconds 15

@@ -287,5 +287,11 @@ pub const PERIOD_OVERDUE_MS: u64 = 5_000;
 pub const RECEIPTS_MAX: usize = 512;
 /// Rows of usage that one command examines for deletion.
 pub const DELETE_ROWS_MAX: usize = 4_000;
-/// Removed regions that are recorded. Beyond it, the earliest removal is evicted.
+/// Removals of regions that are recorded, and likewise restores. Beyond it, the earliest is evicted.
 pub const REMOVALS_MAX: usize = 64;
+/// Lost nodes that are recorded, and likewise retired ones. Beyond it, the earliest is evicted.
+pub const LOST_NODES_MAX: usize = 256;
+/// Bytes in the peer address of a lost node.
+pub const PEER_ADDRESS_BYTES_MAX: usize = 512;
+/// Names of each kind that the record of a restore lists.
+pub const SAMPLE_NAMES_MAX: usize = 20;

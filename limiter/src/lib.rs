@@ -72,7 +72,7 @@ pub use model::level::{
     Features, LEVEL_BATCH, LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_COUNTED_WINDOW,
     LEVEL_DELETE_USAGE, LEVEL_ENDINGS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FEES,
     LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX, LEVEL_MONTHS, LEVEL_NAMES, LEVEL_NOISE, LEVEL_PACE,
-    LEVEL_RECOVERY, LEVEL_REGIONS, LEVEL_REMOVALS, LEVEL_RESTS, LEVEL_SHARING,
+    LEVEL_RECOVERY, LEVEL_REGIONS, LEVEL_REMOVALS, LEVEL_RESTORES, LEVEL_RESTS, LEVEL_SHARING,
 };
 pub use model::load::{BadLoad, Load};
 pub use model::name::{
@@ -89,6 +89,7 @@ pub use model::patch::{
     FeedbackPatch, LanePatch, LeasePatch, LimitPatch, Patch, QueuePatch, ResourcePatch,
 };
 pub use model::price::{Prices, SPEND};
+pub use model::recovery::{LostNode, NameSample, RegionRestore};
 pub use model::spec::{
     Algorithm, Cost, Grants, InvalidResource, Kind, LeaseSpec, LimitDraft, LimitSpec, QueueSpec,
     ResourceSpec, Rule, TrueUp,

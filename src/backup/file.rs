@@ -44,6 +44,11 @@ impl Manifest {
         Self { ratequeue_backup: FORMAT, cluster, cluster_id, began_ms, groups, missing_regions }
     }
 
+    /// Returns the UTC day on which the backup began, counted from 1970-01-01.
+    pub fn day(&self) -> i32 {
+        i32::try_from(self.began_ms / (24 * 60 * 60 * 1000)).unwrap_or(i32::MAX)
+    }
+
     /// Returns the regions in the file.
     pub fn regions(&self) -> impl Iterator<Item = &str> {
         self.groups.iter().map(String::as_str).filter(|group| *group != GLOBAL)

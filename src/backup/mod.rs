@@ -7,10 +7,11 @@
 
 mod catalog;
 mod file;
+pub mod region;
 mod restore;
 
 pub use catalog::{placements, reconcile};
 pub use file::{
     BackupFile, CopyError, Manifest, Mark, Splitter, checksum_of, copy, framed, manifest_of,
 };
-pub use restore::{RestoreError, begin, read, valid_keys};
+pub use restore::{Definition, RestoreError, begin, read, valid_keys};

@@ -7,7 +7,8 @@ use std::ops::Bound;
 use std::path::Path;
 
 use ratequeue_limiter::{
-    ApiKey, BadName, Command, Condition, DeleteResource, RequestId, ResourceView, State, next_epoch,
+    ApiKey, BadName, Command, Condition, DeleteResource, LEVEL_RESTORES, NamePattern, Placement,
+    RegionRemoval, RequestId, ResourceName, State, next_epoch,
 };
 use ratequeue_raft::{BackupReadError, GroupBackup, InitialMembers, RestoreGroupError};
 use ratequeue_storage::{
@@ -38,6 +39,9 @@ pub enum RestoreError {
         #[source]
         why: BackupReadError,
     },
+    /// The backup lacks the region that is to be restored.
+    #[error("{file} does not have region {region}, only {others:?}")]
+    NoRegion { file: String, region: String, others: Vec<String> },
     /// An I/O error in the data directory.
     #[error("data directory: {0}")]
     Io(#[from] io::Error),
@@ -47,7 +51,7 @@ pub enum RestoreError {
     State(#[from] StateError),
     #[error(transparent)]
     Begin(#[from] RestoreGroupError),
-    /// A generated request id is invalid.
+    /// A generated request id, or the name of a region, is invalid.
     #[error(transparent)]
     Request(#[from] BadName),
     /// The restore panicked.
@@ -58,7 +62,7 @@ pub enum RestoreError {
 impl RestoreError {
     /// Returns true if the backup is at fault rather than the machine.
     pub fn is_about_data(&self) -> bool {
-        matches!(self, Self::Backup { .. } | Self::Copy { .. })
+        matches!(self, Self::Backup { .. } | Self::Copy { .. } | Self::NoRegion { .. })
     }
 }
 
@@ -77,7 +81,7 @@ pub fn begin(
     let (mut own, mut global) =
         (GroupBackup::empty(GroupName::new(region)?), GroupBackup::empty(GroupName::new(GLOBAL)?));
     let mut highest = 0;
-    read(backup, |group, copied| {
+    let (manifest, _) = read(backup, |group, copied| {
         highest = highest.max(copied.highest_number());
         if group == region {
             own = copied;
@@ -90,6 +94,7 @@ pub fn begin(
     own.state_mut().begin_epoch(first);
     global.state_mut().begin_epoch(first);
     delete_foreign(own.state_mut(), global.state(), region, first)?;
+    record_missing(global.state_mut(), &manifest, first)?;
 
     data.remove_partial_restore()?;
     let (store, _) = StateStore::open(data.state_dir(), StateOptions::default())?;
@@ -139,31 +144,49 @@ pub fn valid_keys(global: &GroupBackup, now_ms: u64) -> Vec<ApiKey> {
     keys
 }
 
-/// Deletes the templates and resources that the catalog does not place in this region. An instance
-/// has no entry in the catalog, and stays or goes with its template.
+/// Records the regions that a partial backup lacks as removed, so that usage reports warn of them.
+fn record_missing(global: &mut State, manifest: &Manifest, index: u64) -> Result<(), BadName> {
+    // A node of 0.6.0 can restore a backup of level 8, and must arrive at the same state.
+    if global.feature_level() < LEVEL_RESTORES {
+        return Ok(());
+    }
+    for region in &manifest.missing_regions {
+        let removal = RegionRemoval { region: Placement::new(region)?, day: manifest.day() };
+        global.apply(index, global.now(), vec![Command::RecordRemoval(removal)]);
+    }
+    Ok(())
+}
+
+/// The name of a resource, or the name and the `match` of a template.
+pub type Definition = (ResourceName, Option<NamePattern>);
+
+/// Lists a group's templates, and then its resources. An instance has no entry in the catalog, and
+/// stays or goes with its template.
+pub(super) fn definitions(state: &State) -> Vec<Definition> {
+    let (mut page, mut from) = (state.templates(None, usize::MAX), Bound::Unbounded);
+    let mut found = Vec::new();
+    loop {
+        let own = page.into_iter().filter(|view| view.template.is_none());
+        found.extend(own.map(|view| (view.name, view.pattern)));
+        page = state.resources(from.as_ref(), PIECE);
+        let Some(last) = page.last() else { return found };
+        from = Bound::Excluded(last.name.clone());
+    }
+}
+
+/// Deletes the templates and resources that the catalog does not place in this region.
 fn delete_foreign(
     state: &mut State,
     catalog: &State,
     region: &str,
     index: u64,
 ) -> Result<(), RestoreError> {
-    let is_foreign = |view: &ResourceView| {
-        view.template.is_none()
-            && catalog.claim(&view.name).is_none_or(|claim| claim.placement.as_str() != region)
-    };
-    let mut foreign = state.templates(None, usize::MAX);
-    foreign.retain(is_foreign);
-    let mut from = Bound::Unbounded;
-    loop {
-        let page = state.resources(from.as_ref(), PIECE);
-        let Some(last) = page.last() else { break };
-        from = Bound::Excluded(last.name.clone());
-        foreign.extend(page.into_iter().filter(is_foreign));
-    }
-
-    for (nth, view) in foreign.into_iter().enumerate() {
+    let mut foreign = definitions(state);
+    foreign
+        .retain(|(name, _)| catalog.claim(name).is_none_or(|it| it.placement.as_str() != region));
+    for (nth, (resource, pattern)) in foreign.into_iter().enumerate() {
         let request = RequestId::new(&format!("restore-{index}-{nth}"))?;
-        let (resource, force) = (view.name, view.pattern.is_some());
+        let force = pattern.is_some();
         let delete =
             DeleteResource { request, resource, condition: Condition::Any, force, scope: None };
         state.apply(index, state.now(), vec![Command::DeleteResource(delete)]);

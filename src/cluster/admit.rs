@@ -9,7 +9,7 @@ use ratequeue_raft::NodeId;
 use super::book::{AddressBook, Change, Entry, moved};
 use super::survey::{RegionReport, ask_all, ask_probed};
 use super::votes::{per_region, rebalance_voters};
-use super::{Refused, STEP_PAUSE, checks, global_voters};
+use super::{Refused, STEP_PAUSE, checks, global_voters, restore};
 use crate::config::GLOBAL;
 use crate::node::{Member, Node};
 
@@ -43,7 +43,7 @@ pub async fn admit(
 fn may_be_electing(refused: &Refused) -> bool {
     // A voter counts as healthy only once it knows the new leader.
     matches!(refused, Refused::NoMajority { group, .. } if group != GLOBAL)
-        || matches!(refused, Refused::NoLeader { .. })
+        || matches!(refused, Refused::NoLeader { .. } | Refused::LostMajority { .. })
 }
 
 /// Validates and records a request against the current address book.
@@ -113,7 +113,8 @@ impl Admission<'_> {
             let moved = Entry::settled(new.clone());
             self.member.global.add_learners([(new.id, moved.address())].into()).await?;
         }
-        Ok(done(format!("node {} votes in group {} now", new.id, new.region)))
+        let restored = restore::summary(self.member, new).unwrap_or_default();
+        Ok(done(format!("node {} votes in group {} now{restored}", new.id, new.region)))
     }
 
     async fn replace(&self, old: NodeId, new: &NodeView) -> Result<ChangeAnswer, Refused> {
@@ -214,13 +215,21 @@ impl Admission<'_> {
 
     /// Checks that a new node can join.
     async fn check_new(&self, new: &NodeView) -> Result<(), Refused> {
+        restore::check_id(self.member, new)?;
         let report = RegionReport::of(self.node, &self.book, &new.region).await;
-        checks::joins_region(&self.book, new, &report, self.member.has_names(&new.region))?;
+        // Reserved names keep out only a node without the region's backup, which the probe shows.
+        checks::joins_region(&self.book, new, &report, false)?;
 
         self.check_reach(new).await?;
         let view =
             ask_probed(self.node, new).await.map_err(|why| unreached(new, why.to_string()))?;
         self.refuse_other_region(new, &region_of(&view, new.id))?;
+        let has_backup = restore::has_backup(self.node, self.member, new).await;
+        if has_backup.map_err(|why| unreached(new, why.to_string()))? {
+            restore::check(self.node, self.member, &self.book, new).await?;
+        } else {
+            checks::joins_region(&self.book, new, &report, self.member.has_names(&new.region))?;
+        }
         self.check_timing(view).await
     }
 

@@ -39,6 +39,7 @@ pub async fn adopt(
     let groups = node.member().map(Member::groups).into_iter().flatten();
     let is_formed = groups.into_iter().any(|group| !group.status().voters.is_empty());
     if !is_formed {
+        check_region_backup(node, cluster_id, founding)?;
         let known = node.founding();
         let restored = known.as_ref().and_then(|known| known.restored.clone());
         let own = Founding { restored, ..node.options.cluster.founding() };
@@ -53,6 +54,22 @@ pub async fn adopt(
     node.join(cluster_id)
         .await
         .map_err(|error| Refused::NotFounded(format!("this node cannot join: {error}")))
+}
+
+/// Checks that a node with the backup of a region joins the cluster from which that was taken.
+fn check_region_backup(
+    node: &Node,
+    cluster_id: &str,
+    founding: Option<&Founding>,
+) -> Result<(), Refused> {
+    let own = node.cluster_of_backup().map_err(|error| Refused::NotFounded(error.to_string()))?;
+    match own {
+        Some(own) if founding.is_some() || own != cluster_id => Err(Refused::NotFounded(format!(
+            "this node was prepared by `restore --region`, and can only join the cluster of that \
+             backup ({own}) with `ratequeue cluster add-node`"
+        ))),
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// Checks an adoption of a node without groups. It may bootstrap only the cluster in its own file,

@@ -20,7 +20,7 @@ pub fn joins_region(
     let others = book.without(new.id).region(&new.region);
     match (others.is_empty(), has_names) {
         (true, true) => Err(Refused::RegionIsGone(new.region.clone())),
-        (false, _) if report.group().is_none() => Err(no_leader(book, &new.region, new.id)),
+        (false, _) if report.group().is_none() => Err(no_leader(book, report, new.id)),
         _ => Ok(()),
     }
 }
@@ -34,7 +34,7 @@ pub fn check_replacement(
 ) -> Result<bool, Refused> {
     let region = report.region.as_str();
     refuse_unsettled(report)?;
-    let Some(group) = report.group() else { return Err(no_leader(book, region, new)) };
+    let Some(group) = report.group() else { return Err(no_leader(book, report, new)) };
     let votes = |id: &NodeId| group.voters.contains(id);
     match (votes(&old), votes(&new)) {
         (true, true) => {
@@ -47,7 +47,9 @@ pub fn check_replacement(
 
     let rest = group.voters.iter().copied().filter(|id| *id != old);
     let after = rest.chain([new]).collect();
-    refuse_no_majority(old, region, &after, &report.healthy(region).collect())?;
+    // The new node must respond to a probe, and votes only once it has caught up.
+    let healthy = report.healthy(region).chain([new]).collect();
+    refuse_no_majority(old, region, &after, &healthy)?;
     Ok(false)
 }
 
@@ -66,14 +68,14 @@ pub fn leaves_region(
     }
     if report.is_lost() {
         if !shrink {
-            refuse_giving_up(book, id, region, has_names)?;
+            refuse_giving_up(book, id, report, has_names)?;
         }
         return Ok(true);
     }
     refuse_unsettled(report)?;
     let Some(group) = report.group() else {
         // A region's first node can leave freely before it has formed the group.
-        return if report.is_unformed() { Ok(true) } else { Err(no_leader(book, region, 0)) };
+        return if report.is_unformed() { Ok(true) } else { Err(no_leader(book, report, 0)) };
     };
 
     let now: BTreeSet<NodeId> = group.voters.iter().copied().collect();
@@ -113,12 +115,14 @@ pub fn leaves_global(
 fn refuse_giving_up(
     book: &AddressBook,
     id: NodeId,
-    region: &str,
+    report: &RegionReport,
     has_names: bool,
 ) -> Result<(), Refused> {
+    let region = &report.region;
     let (now, rest) = (book.region(region), book.without(id).region(region));
     if rest.is_empty() && has_names {
-        return Err(Refused::LastOfRegion { node: id, region: region.to_owned() });
+        let recovery = report.recovery.advice(region);
+        return Err(Refused::LastOfRegion { node: id, region: region.clone(), recovery });
     }
     refuse_fewer(id, region, &now, &rest)
 }
@@ -131,9 +135,15 @@ fn refuse_unsettled(report: &RegionReport) -> Result<(), Refused> {
     }
 }
 
-fn no_leader(book: &AddressBook, region: &str, without: NodeId) -> Refused {
-    let nodes = book.region(region).into_iter().filter(|id| *id != without).collect();
-    Refused::NoLeader { region: region.to_owned(), nodes }
+fn no_leader(book: &AddressBook, report: &RegionReport, without: NodeId) -> Refused {
+    let (region, recovery) = (report.region.clone(), report.recovery.advice(&report.region));
+    let nodes = book.region(&region).into_iter().filter(|id| *id != without).collect();
+    let survivors: Vec<NodeId> = report.survivors().collect();
+    if survivors.is_empty() {
+        Refused::NoLeader { region, nodes, recovery }
+    } else {
+        Refused::LostMajority { region, nodes, survivors, recovery }
+    }
 }
 
 fn refuse_fewer(

@@ -9,7 +9,7 @@ use super::book::{AddressBook, Change, Entry};
 use super::bootstrap;
 use super::survey::RegionReport;
 use super::votes::update_voters;
-use super::{catching_up, finish_joint, removal};
+use super::{catching_up, finish_joint, removal, restore};
 use crate::node::{Member, Node};
 
 /// Takes the next step in the global group, and returns what it is waiting for.
@@ -109,6 +109,9 @@ async fn leave(
     if let Some(progress) = update_voters(node, member, &book.without(id), Some(id), shrink).await?
     {
         return Ok(Some(progress));
+    }
+    if gone {
+        restore::record_lost(member, &entry.node).await?;
     }
     removal::record(node, member, book, id).await?;
     group.remove_learner(id).await?;

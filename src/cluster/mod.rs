@@ -10,10 +10,12 @@
 //! takes the next idempotent step. A change therefore needs no connected client and survives leader
 //! failures. Only one runs at a time.
 //!
-//! See [`bootstrap`] for how the groups are first formed.
+//! See [`bootstrap`] for how the groups are first formed, and [`restore`] for how a region returns
+//! from a backup.
 
 mod address;
 mod admit;
+pub mod advice;
 mod book;
 pub mod bootstrap;
 mod checks;
@@ -21,6 +23,7 @@ mod global;
 pub mod leader;
 mod region;
 pub mod removal;
+mod restore;
 mod survey;
 pub mod view;
 mod votes;
@@ -95,24 +98,46 @@ pub enum Refused {
         /// This node's round-trip time.
         ours: u64,
     },
-    /// The region has nodes but no leader.
+    /// The region has nodes, but none with its data responds.
     #[error(
         "region {region} has nodes already ({nodes:?}), but no leader: bring them back and \
-         retry. If they are lost permanently, first run `ratequeue cluster remove-node --id N` \
-         for each of them"
+         retry. If they are lost permanently, {recovery}. To give up the region's resources and \
+         usage instead, run `ratequeue cluster remove-node --id N` with --shrink for each of them"
     )]
     NoLeader {
         /// The region.
         region: String,
         /// Its nodes.
         nodes: Vec<NodeId>,
+        /// The procedure that keeps its data.
+        recovery: String,
+    },
+    /// The region has no leader, but some of its nodes respond.
+    #[error(
+        "region {region} has no leader: bring back a majority of its nodes {nodes:?} and retry. \
+         If they are lost permanently, do not remove them yet, because that drops the resources \
+         and usage that nodes {survivors:?} still have. Instead, {recovery}"
+    )]
+    LostMajority {
+        /// The region.
+        region: String,
+        /// Its nodes.
+        nodes: Vec<NodeId>,
+        /// Those that respond with its data.
+        survivors: Vec<NodeId>,
+        /// The procedure that keeps that data.
+        recovery: String,
     },
     /// The region was removed together with its resources.
     #[error(
         "region {0} was removed, but resource names are still reserved for it: give the new \
-         region a new name"
+         region a new name, or bring the old one back from a backup with `ratequeue restore \
+         --region {0}`"
     )]
     RegionIsGone(String),
+    /// The region cannot be restored, or the node belongs to its time before a restore.
+    #[error(transparent)]
+    Restore(#[from] restore::Obstacle),
     /// The region's resources would have no voter left.
     #[error(
         "node {node} is the only voter of region {region}, where resources live. Delete them, or \
@@ -128,13 +153,15 @@ pub enum Refused {
     #[error(
         "node {node} is unreachable and is the last node of region {region}, where resources \
          live: bring it back, or repeat this with --shrink to abandon the region and its \
-         resources"
+         resources. To keep them although the node is lost for good, {recovery}"
     )]
     LastOfRegion {
         /// The node.
         node: NodeId,
         /// Its region.
         region: String,
+        /// The procedure that keeps its data.
+        recovery: String,
     },
     /// The node is the cluster's last.
     #[error("node {0} is the only node of the cluster: it cannot be removed")]
@@ -221,6 +248,7 @@ pub async fn drive(node: &Node) {
         return;
     }
     loop {
+        restore::reject_retired(member);
         let progress = step(node, member).await.unwrap_or_else(|refused| Some(refused.to_string()));
         let pause = if progress.is_some() { STEP_PAUSE } else { POLL_INTERVAL };
         node.changes.show(progress);
@@ -235,6 +263,9 @@ async fn step(node: &Node, member: &Member) -> Result<Option<String>, Refused> {
     }
     if let Some(waits) = bootstrap::gather(node, member).await {
         return Ok(Some(waits));
+    }
+    if node.restores_region() {
+        return restore::step(node, member).await;
     }
     let own = region::step(member).await?;
     let _one_at_a_time = node.changes.writing.lock().await;

@@ -7,9 +7,9 @@ use ratequeue_limiter::{
 };
 use ratequeue_raft::NodeId;
 
-use super::Refused;
 use super::book::AddressBook;
 use super::survey::RegionReport;
+use super::{Refused, restore};
 use crate::auth::keyring::unix_ms;
 use crate::node::peer_calls::{PeerAnswer, PeerCall, UsageQuery};
 use crate::node::{Member, Node};
@@ -42,10 +42,16 @@ pub(super) async fn record(
     }
     let report = RegionReport::of(node, book, region.as_str()).await;
     if report.is_lost() || !(report.is_unformed() || has_no_rows(member, region.as_str()).await) {
-        let day = i32::try_from(unix_ms() / DAY_MS).unwrap_or(i32::MAX);
+        restore::log_names(member, &region).await;
+        let day = today();
         member.global.submit_local(Command::RecordRemoval(RegionRemoval { region, day })).await?;
     }
     Ok(())
+}
+
+/// Returns the UTC day, counted from 1970-01-01.
+pub(super) fn today() -> i32 {
+    i32::try_from(unix_ms() / DAY_MS).unwrap_or(i32::MAX)
 }
 
 async fn has_no_rows(member: &Member, region: &str) -> bool {

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use ratequeue_api::cluster::{ClusterView, GroupView, NodeView, Role};
 use ratequeue_link::caps::BACKOFF_MAX;
-use ratequeue_raft::TransportError;
+use ratequeue_raft::{NodeId, TransportError};
 
+use super::advice::Recovery;
 use super::book::AddressBook;
 use super::{STEP_PAUSE, view};
 use crate::node::Node;
@@ -61,13 +62,19 @@ pub async fn ask_all<'a>(
 pub struct RegionReport {
     pub nodes: Vec<(NodeView, Result<ClusterView, PeerError>)>,
     pub region: String,
+    /// The procedure to follow if the region has lost its majority.
+    pub recovery: Recovery,
 }
 
 impl RegionReport {
     /// Queries all of the region's nodes in the book.
     pub async fn of(node: &Node, book: &AddressBook, region: &str) -> Self {
         let nodes = ask_all(node, book.nodes().filter(|of| of.region == region)).await;
-        Self { nodes, region: region.to_owned() }
+        let recovery = node.member().map_or(Recovery::Cluster, |member| {
+            let voters: Vec<NodeId> = member.global.status().voters.into_keys().collect();
+            Recovery::choose(member.global.level(), &voters, &book.region(region))
+        });
+        Self { nodes, region: region.to_owned(), recovery }
     }
 
     /// Returns true if no node responds.
@@ -84,10 +91,18 @@ impl RegionReport {
             .max_by_key(|group| group.term)
     }
 
+    /// Returns the nodes that respond, and know voters of the region.
+    pub fn survivors(&self) -> impl Iterator<Item = NodeId> {
+        let views = self.nodes.iter().filter_map(|(_, view)| view.as_ref().ok());
+        let has_data = |view: &&ClusterView| {
+            view.groups.get(&self.region).is_some_and(|group| !group.voters.is_empty())
+        };
+        views.filter(has_data).map(|view| view.node)
+    }
+
     /// Returns true if no responding node knows any voters of the region.
     pub fn is_unformed(&self) -> bool {
-        let views = self.nodes.iter().filter_map(|(_, view)| view.as_ref().ok());
-        views.filter_map(|view| view.groups.get(&self.region)).all(|group| group.voters.is_empty())
+        self.survivors().next().is_none()
     }
 
     /// Returns what the region's leader reports that a change is waiting for.

@@ -24,7 +24,10 @@ pub async fn of(node: &Node) -> ClusterView {
     let mut groups = BTreeMap::new();
     if let Some(member) = node.member() {
         for group in member.groups() {
-            groups.insert(group.name().to_owned(), group_view(member, group).await);
+            let mut view = group_view(member, group).await;
+            // This keeps the node's join open, and with it all other nodes out of the region.
+            view.settled &= !(node.restores_region() && group.name() == node.options.region);
+            groups.insert(group.name().to_owned(), view);
         }
     }
 

@@ -55,7 +55,7 @@ impl Node {
 
     /// Returns true while a restored cluster waits for its nodes. Nothing may be acknowledged until
     /// then, because a node that is restored again would forget it.
-    pub(super) fn waits_for_restored_nodes(&self) -> bool {
+    pub fn waits_for_restored_nodes(&self) -> bool {
         if !self.may_wait.load(Ordering::Relaxed) {
             return false;
         }

@@ -48,7 +48,7 @@ pub struct Home {
 }
 
 /// Returns true if the name belongs to a template, or to a resource that is not an instance.
-fn needs_reservation(state: &State, name: &ResourceName) -> bool {
+pub fn needs_reservation(state: &State, name: &ResourceName) -> bool {
     state.has_resource(name) && !state.is_instance(name)
 }
 

@@ -3,6 +3,7 @@
 use ratequeue_raft::{Group, Health, LinkError};
 use ratequeue_storage::StateError;
 
+use super::member::Member;
 use crate::backup::RestoreError;
 
 /// An error starting a node.
@@ -41,6 +42,12 @@ pub enum StartError {
          not have: start `ratequeue node` with the cluster file that was given to `restore`"
     )]
     MissingRegion(String),
+    /// The node was prepared to restore a region, but has no cluster to join.
+    #[error(
+        "the data directory was prepared by `restore --region`, to join a running cluster: start \
+         `ratequeue node` with the cluster file that was given to `restore`"
+    )]
+    RegionAlone,
     /// The region's name is not a valid group name.
     #[error(transparent)]
     Name(#[from] ratequeue_storage::InvalidGroupName),
@@ -53,7 +60,9 @@ impl StartError {
             Self::Data(error) => error.needs_operator(),
             Self::Group(error) => error.is_damaged(),
             Self::Restore(error) => error.is_about_data(),
-            Self::Founding(_) | Self::OtherBackup | Self::MissingRegion(_) => true,
+            Self::Founding(_) | Self::OtherBackup | Self::MissingRegion(_) | Self::RegionAlone => {
+                true
+            }
             Self::State(_) | Self::Form(_) | Self::Link(_) | Self::Name(_) => false,
         }
     }
@@ -81,11 +90,24 @@ pub(super) async fn shut_down(group: &Group) -> Result<(), ShutdownError> {
 pub struct Ended {
     /// The cause and its remedy.
     pub why: String,
-    /// The node needs a newer version.
+    /// A restart cannot help: the node needs a newer version, or its data is obsolete.
     pub is_outdated: bool,
 }
 
 impl Ended {
+    /// Waits until the cluster rejects this node. With enough other old nodes, it would otherwise
+    /// grant the same capacity as the restored region.
+    pub(super) async fn retired(member: &Member) -> Self {
+        let Some(peers) = member.regions.peers() else { return std::future::pending().await };
+        peers.retired().await;
+        let why = format!(
+            "the cluster rejects this node, because region {} was restored without it. To use \
+             this machine again, give it a new node id and an empty data directory",
+            member.region.name()
+        );
+        Self { why, is_outdated: true }
+    }
+
     /// Waits until a group fails.
     pub(super) async fn of(group: &Group) -> Self {
         let mut health = group.health();

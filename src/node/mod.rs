@@ -17,6 +17,7 @@ pub mod overload;
 pub mod peer_calls;
 pub mod regions;
 pub mod restored;
+mod restored_region;
 pub mod slow_reads;
 mod voters;
 
@@ -106,6 +107,8 @@ pub struct Node {
     founding: Mutex<Option<Founding>>,
     /// The cluster is restored from a backup, and may still be waiting for nodes.
     may_wait: AtomicBool,
+    /// The node has a backup of its region, which has yet to rejoin the cluster.
+    restores_region: AtomicBool,
     data: Arc<DataDir>,
     member: OnceCell<Member>,
     /// Signals that the node has joined a cluster.
@@ -158,6 +161,7 @@ impl Node {
             keyring,
             forming: bootstrap::BootstrapRequest::default(),
             may_wait: AtomicBool::new(bootstrap::is_restored(founding.as_ref())),
+            restores_region: AtomicBool::new(restored_region::is_pending(&data)?),
             founding: Mutex::new(founding),
             data,
             member: OnceCell::new(),
@@ -166,6 +170,9 @@ impl Node {
         };
 
         let alone = node.options.cluster.ids().len() == 1;
+        if alone && node.restores_region() {
+            return Err(StartError::RegionAlone);
+        }
         match identity {
             Some(identity) => drop(node.join(&identity.cluster_id).await?),
             None if alone => {
@@ -223,6 +230,7 @@ impl Node {
         // Verifies an existing identity, or writes a new one.
         self.data.write_identity(&identity)?;
         restored::begin(&self.data, self.founding(), &options.region).await?;
+        self.apply_region_backup().await?;
         let (store, opened) = StateStore::open(self.data.state_dir(), StateOptions::default())?;
 
         let peers = if options.cluster.ids().len() > 1 {
@@ -327,7 +335,8 @@ impl Node {
 
     /// Returns the node's membership if it may serve requests.
     pub fn joined_member(&self) -> Result<&Member, NotJoined> {
-        self.member.get().filter(|_| !self.waits_for_restored_nodes()).ok_or(NotJoined)
+        let may_serve = !self.waits_for_restored_nodes() && !self.restores_region();
+        self.member.get().filter(|_| may_serve).ok_or(NotJoined)
     }
 
     /// Waits until the node has joined a cluster.
@@ -403,12 +412,13 @@ impl Node {
         }
     }
 
-    /// Waits until a group fails, after which the process must exit.
+    /// Waits until a group fails or the cluster rejects this node, after which the process must exit.
     pub async fn failed(&self) -> Ended {
         let member = self.joined().await;
         tokio::select! {
             ended = Ended::of(&member.region) => ended,
             ended = Ended::of(&member.global) => ended,
+            ended = Ended::retired(member) => ended,
         }
     }
 

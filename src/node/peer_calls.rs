@@ -63,6 +63,8 @@ pub enum PeerCall {
     /// Returns the age of the region's unconfirmed report to the global budgets. Needs feature
     /// level 7.
     ReportAge,
+    /// Checks whether the node is to restore its region from a backup. Needs feature level 9.
+    RestoresRegion,
 }
 
 /// A query for one page of a list in name order.
@@ -124,6 +126,7 @@ pub enum PeerAnswer {
     Standing(Standing),
     Appointed,
     ReportAge(Duration),
+    RestoresRegion(bool),
 }
 
 /// A page of a group's usage, and the days for which it may be incomplete.
@@ -338,6 +341,7 @@ impl PeerAnswer {
             | Self::Standing(_)
             | Self::Appointed
             | Self::ReportAge(_)
+            | Self::RestoresRegion(_)
             | Self::Events(_)
             | Self::Report(_) => Ok(self),
         }

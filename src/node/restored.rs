@@ -101,6 +101,6 @@ fn founders(founding: &Founding, region: &str) -> [InitialMembers; 2] {
     [of_region, InitialMembers { voters, learners }]
 }
 
-fn unreadable(path: PathBuf, source: io::Error) -> StartError {
+pub(super) fn unreadable(path: PathBuf, source: io::Error) -> StartError {
     OpenError::Io { path, source }.into()
 }

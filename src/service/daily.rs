@@ -8,8 +8,8 @@
 
 use futures::future::OptionFuture;
 use ratequeue_limiter::{
-    LEVEL_BUDGETS, LEVEL_MONTHS, NamePattern, RegionRemoval, RowKind, RowName, UsageFilter,
-    UsageGap, UsageKey, UsagePeriod, UsageRow, caps,
+    LEVEL_BUDGETS, LEVEL_MONTHS, NamePattern, RegionRemoval, RegionRestore, RowKind, RowName,
+    UsageFilter, UsageGap, UsageKey, UsagePeriod, UsageRow, caps,
 };
 use ratequeue_raft::Group;
 
@@ -32,6 +32,8 @@ pub struct UsagePage {
     pub gaps: Vec<UsageGap>,
     /// The removed regions that may have had usage in these days.
     pub removals: Vec<RegionRemoval>,
+    /// The restores of regions that may have lost usage of these days.
+    pub restores: Vec<RegionRestore>,
 }
 
 impl Service {
@@ -64,7 +66,10 @@ impl Service {
         } else if global.level() >= LEVEL_BUDGETS && period != UsagePeriod::Month {
             parts = ask_regions(member, others, &PeerCall::Usage(query.clone()), usage_in).await;
         }
-        let mut removals = global.read(|state| state.removals(period, &query.filter));
+        let (mut removals, mut restores) = global.read(|state| {
+            (state.removals(period, &query.filter), state.restores_in(period, &query.filter))
+        });
+        restores.retain(|restore| is_wanted(restore.region.as_str()));
         removals.retain(|removal| is_wanted(removal.region.as_str()));
         let mut own = vec![(region, true), (global, matches!(of_global, Some(Ok(_))))];
         own.retain(|(group, _)| is_wanted(group.name()));
@@ -75,7 +80,7 @@ impl Service {
                     group.name().to_owned(),
                 ));
             }
-            render(UsagePage { removals, ..merge(parts, query.max) })
+            render(UsagePage { removals, restores, ..merge(parts, query.max) })
         };
         Ok(self.node.lists.run(read).await?)
     }

@@ -181,7 +181,7 @@ impl Service {
 
     /// Returns true while a cluster that is being restored from a backup lacks some of its nodes.
     pub fn awaits_restored_nodes(&self) -> bool {
-        self.node.member().is_some() && self.node.joined_member().is_err()
+        self.node.member().is_some() && self.node.waits_for_restored_nodes()
     }
 
     /// Returns true if this node has applied the creation of any key.

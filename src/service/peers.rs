@@ -45,6 +45,9 @@ impl<A: ApiHandler> PeerHandler for Dispatcher<A> {
                     Ok(PeerAnswer::Appointed)
                 }
                 PeerCall::ReportAge => service.report_age().map(PeerAnswer::ReportAge),
+                PeerCall::RestoresRegion => {
+                    Ok(PeerAnswer::RestoresRegion(service.node.restores_region()))
+                }
                 PeerCall::Change(request) => {
                     service.change_members(request).await.map(PeerAnswer::Change)
                 }

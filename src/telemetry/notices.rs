@@ -113,6 +113,12 @@ pub fn of_certificate(node: NodeId, at_ms: u64, now_ms: u64) -> Option<Notice> {
     is_due(at_ms, now_ms).then(|| Notice::new("certificate", detail(), advice))
 }
 
+/// Formats a UTC day that is counted from 1970-01-01: `2026-12-18`.
+pub fn date_of_day(day: i32) -> String {
+    let at = time::OffsetDateTime::from_unix_timestamp(i64::from(day) * 24 * 60 * 60);
+    at.map_or_else(|_| "an unknown day".to_owned(), |at| at.date().to_string())
+}
+
 fn is_due(at_ms: u64, now_ms: u64) -> bool {
     at_ms.saturating_sub(now_ms) < RENEW_MS
 }

@@ -305,8 +305,8 @@ fn reject_foreign(path: &Path) -> Result<(), OpenError> {
             | "identity.tmp"
             | "lost+found" => {}
             keys::DIR_LOG | keys::DIR_STATE => return Err(missing(&name)),
-            // Left by an interrupted restore.
-            _ if name.starts_with(keys::FILE_RESTORED) => {}
+            // Left by a restore, which may have been interrupted.
+            _ if name.starts_with(keys::FILE_RESTORED) || name.starts_with(keys::FILE_REGION) => {}
             // Storage systems add hidden entries such as `.snapshot` to new volumes.
             _ if name.starts_with('.') => {}
             _ => {

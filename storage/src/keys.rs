@@ -15,6 +15,8 @@
 //! | `state.damaged-<n>/` | a corrupt database, quarantined |
 //! | `history/` | the time series, which are disposable |
 //! | `restored.rqb` | a backup that has not been applied yet |
+//! | `region.rqb` | the same, for the restore of one region |
+//! | `region.rqb.applied` | that backup, until the region has rejoined its cluster |
 //!
 //! # Trees and keys in sled
 //!
@@ -48,6 +50,10 @@ pub const DIR_HISTORY: &str = "history";
 pub const DIR_SLOTS: &str = "slots";
 /// Name of a backup that has not been applied yet.
 pub const FILE_RESTORED: &str = "restored.rqb";
+/// Name of a backup from which the node's region is to be restored.
+pub const FILE_REGION: &str = "region.rqb";
+/// Its name from when it is applied until the region has rejoined its cluster.
+pub const FILE_REGION_APPLIED: &str = "region.rqb.applied";
 /// Prefix of a quarantined checkpoint directory.
 pub const DIR_STATE_DAMAGED: &str = "state.damaged-";
 

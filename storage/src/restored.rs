@@ -1,5 +1,7 @@
 //! A pending restore. While the backup file is in the data directory, any logs and checkpoints
 //! there are incomplete and must be discarded.
+//!
+//! The backup of one region is renamed once it is applied, and stays until the region may serve.
 
 use std::fs;
 use std::io;
@@ -14,6 +16,41 @@ impl DataDir {
     #[must_use]
     pub fn restored(&self) -> PathBuf {
         self.path().join(keys::FILE_RESTORED)
+    }
+
+    /// Returns the path of a region's pending backup, which may not exist.
+    #[must_use]
+    pub fn pending_region(&self) -> PathBuf {
+        self.path().join(keys::FILE_REGION)
+    }
+
+    /// Returns the path of a region's applied backup, which may not exist.
+    #[must_use]
+    pub fn applied_region(&self) -> PathBuf {
+        self.path().join(keys::FILE_REGION_APPLIED)
+    }
+
+    /// Durably marks a region's backup as applied.
+    ///
+    /// # Errors
+    /// On I/O errors.
+    pub fn mark_region_applied(&self) -> io::Result<()> {
+        fs::rename(self.pending_region(), self.applied_region())?;
+        sync_dir(self.path())
+    }
+
+    /// Durably removes the backups that a restore has left here, if any.
+    ///
+    /// # Errors
+    /// On I/O errors.
+    pub fn remove_backups(&self) -> io::Result<()> {
+        for path in [self.restored(), self.pending_region(), self.applied_region()] {
+            match fs::remove_file(path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        sync_dir(self.path())
     }
 
     /// Durably removes all logs and checkpoints, which an interrupted restore may have left.

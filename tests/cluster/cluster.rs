@@ -12,7 +12,7 @@ use ratequeue_api::client;
 use serde_json::Value;
 
 use crate::addresses::{Addresses, loopback};
-use crate::harness::{Client, TestDir, eventually, run};
+use crate::harness::{Client, TestDir, eventually, run, run_in};
 use crate::load::History;
 use crate::member::Member;
 
@@ -205,7 +205,8 @@ impl Cluster {
             .chain(["--cluster", file])
             .collect();
         let ca = self.ca.as_ref().map(|ca| ("RATEQUEUE_CA", ca.to_str().unwrap()));
-        run(&args, ca.as_slice()).await
+        // `remove-node` saves a region's usage in its working directory.
+        run_in(self.test_dir.path(), &args, ca.as_slice()).await
     }
 
     /// Kills every node and verifies its log: no limit was exceeded, and every grant that a client

@@ -203,6 +203,7 @@ async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
     assert!(stderr(&restored).contains("lacks region ap"), "{restored:?}");
     assert_held(&client, &held).await;
     client.get("/v1/resources/ap").await.is(404);
+    client.get("/v1/usage").await.warns(&["region ap was removed"]);
     create(&client, "ap", "ap", 2).await;
     assert!(hold(&client, "ap").await.u64("fencing_token") > lost.u64("fencing_token"));
 }

@@ -206,8 +206,13 @@ fn isolated_command(program: &OsStr) -> Command {
 
 /// Runs the binary with these arguments until it exits.
 pub async fn run(args: &[&str], env: &[(&str, &str)]) -> Output {
+    run_in(Path::new("."), args, env).await
+}
+
+/// Like [`run`], in this working directory.
+pub async fn run_in(directory: &Path, args: &[&str], env: &[(&str, &str)]) -> Output {
     let mut command = ratequeue_command();
-    command.args(args).envs(env.iter().copied());
+    command.args(args).envs(env.iter().copied()).current_dir(directory);
     let output = tokio::time::timeout(DEADLINE, command.output()).await;
     output.unwrap_or_else(|_| panic!("ratequeue {args:?} did not exit")).unwrap()
 }

@@ -9,6 +9,7 @@ pub(crate) mod copies;
 pub(crate) mod names;
 pub(crate) mod raise;
 pub(crate) mod recall;
+mod rejoin;
 pub(crate) mod release;
 pub(crate) mod resource;
 pub(crate) mod scope;
@@ -52,16 +53,7 @@ impl State {
             self.records.changes.edit(RecordKey::Meta, &mut self.records.meta).now = now;
         }
 
-        let mut entry = Entry {
-            index,
-            now,
-            events: Vec::new(),
-            work_left: caps::WORK_PER_ENTRY_MAX,
-            violations: Vec::new(),
-            advance_on_exit: false,
-            surplus: [].into(),
-            buckets: Vec::new(),
-        };
+        let mut entry = Entry::new(index, now);
         self.run_due_work(&mut entry);
         let outcomes: Vec<_> = commands
             .into_iter()
@@ -131,6 +123,8 @@ impl State {
             Command::ChargeBudgets(report) => self.charge_report(entry, report),
             Command::DeleteUsage(delete) => Ok(Reply::UsageDeleted(self.delete_usage(&delete))),
             Command::RecordRemoval(removal) => Ok(self.record_removal(removal)),
+            Command::RecordLostNode(node) => Ok(self.record_lost_node(node)),
+            Command::RecordRestore(restore) => Ok(self.record_restore(*restore)),
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::model::lease_id::LeaseId;
 use crate::model::level::{
     LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_COUNTED_WINDOW, LEVEL_DELETE_USAGE,
     LEVEL_ENDINGS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS,
-    LEVEL_REMOVALS, LEVEL_SHARING,
+    LEVEL_REMOVALS, LEVEL_RESTORES, LEVEL_SHARING,
 };
 use crate::model::load::Load;
 use crate::model::name::{
@@ -25,6 +25,7 @@ use crate::model::name::{
 };
 use crate::model::numbers::{Bounds, Metadata, OutOfBounds, Priority, TtlMs, WaitMs};
 use crate::model::patch::{Patch, ResourcePatch};
+use crate::model::recovery::{LostNode, RegionRestore};
 use crate::model::spec::ResourceSpec;
 use crate::model::stored::{Anchor, Extensible, next, stored};
 
@@ -89,6 +90,10 @@ pub enum Command {
     DeleteUsage(DeleteUsage),
     /// Records that a region leaves the cluster with its rows of usage.
     RecordRemoval(RegionRemoval),
+    /// Records that a node leaves the cluster while its region is unreachable.
+    RecordLostNode(LostNode),
+    /// Records that a region has returned from a backup.
+    RecordRestore(Box<RegionRestore>),
 }
 
 impl Command {
@@ -118,6 +123,8 @@ impl Command {
             Self::SetUsage(set) => set.validate(),
             Self::SyncBudgets(sync) => validate_views(&sync.views),
             Self::ChargeBudgets(report) => report.validate(),
+            Self::RecordLostNode(node) => node.validate(),
+            Self::RecordRestore(restore) => restore.validate(),
             Self::Resume(_)
             | Self::DeleteUsage(_)
             | Self::RecordRemoval(_)
@@ -164,6 +171,7 @@ impl Command {
             Self::SyncBudgets(_) | Self::ChargeBudgets(_) => LEVEL_COPIES,
             Self::DeleteUsage(_) => LEVEL_DELETE_USAGE,
             Self::RecordRemoval(_) => LEVEL_REMOVALS,
+            Self::RecordLostNode(_) | Self::RecordRestore(_) => LEVEL_RESTORES,
             Self::Keepalive(_)
             | Self::Tick
             | Self::Unclaim(_)
@@ -224,6 +232,8 @@ impl Command {
             | Self::ChargeBudgets(_)
             | Self::DeleteUsage(_)
             | Self::RecordRemoval(_)
+            | Self::RecordLostNode(_)
+            | Self::RecordRestore(_)
             | Self::Detach(_) => LEVEL_FIRST,
         }
     }
@@ -259,6 +269,8 @@ impl Command {
             | Self::ChargeBudgets(_)
             | Self::DeleteUsage(_)
             | Self::RecordRemoval(_)
+            | Self::RecordLostNode(_)
+            | Self::RecordRestore(_)
             | Self::ChangeKey(_) => None,
         }
     }

@@ -68,6 +68,8 @@ pub const LEVEL_RESTS: u32 = 7;
 pub const LEVEL_REMOVALS: u32 = 8;
 /// Adds regional copies that return from a wrong clock.
 pub const LEVEL_RECOVERY: u32 = 9;
+/// Adds restoring one region into a running cluster.
+pub const LEVEL_RESTORES: u32 = 9;
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u32 = LEVEL_RECOVERY;
 
@@ -173,6 +175,8 @@ rules! {
     has_spare_instances since 8;
     /// A copy gives up a predicted period that the global group disproves.
     corrects_predictions since 9;
+    /// A region's removal does not replace an earlier one, because a restore can undo it.
+    keeps_earlier_removals since 9;
 }
 
 /// The record of the feature level. Absent until the level is first raised.

@@ -19,6 +19,7 @@ pub(crate) mod numbers;
 pub(crate) mod outcome;
 pub(crate) mod patch;
 pub(crate) mod price;
+pub(crate) mod recovery;
 pub(crate) mod spec;
 pub(crate) mod stored;
 pub(crate) mod stored_queue;

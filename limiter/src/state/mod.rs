@@ -28,6 +28,7 @@ pub(crate) mod feedback;
 pub(crate) mod lanes;
 pub(crate) mod lease;
 pub(crate) mod names;
+pub(crate) mod recovery;
 pub(crate) mod resource;
 pub(crate) mod respec;
 pub(crate) mod schedule;
@@ -39,6 +40,7 @@ pub(crate) mod violation;
 
 use std::collections::BTreeMap;
 
+use crate::caps;
 use crate::collections::shared::Shared;
 use crate::model::event::{BucketChange, Event, EventKind, QueueCounts};
 use crate::model::level::{LEVEL_FIRST, Level};
@@ -93,6 +95,19 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
+    pub fn new(index: u64, now: LogTime) -> Self {
+        Self {
+            index,
+            now,
+            events: Vec::new(),
+            work_left: caps::WORK_PER_ENTRY_MAX,
+            violations: Vec::new(),
+            advance_on_exit: false,
+            surplus: [].into(),
+            buckets: Vec::new(),
+        }
+    }
+
     /// Records an event. The resource must already reflect it.
     pub fn emit(&mut self, resource: &Resource, kind: EventKind) {
         self.emit_in(resource, None, kind);

@@ -1,10 +1,11 @@
-//! The record of removed regions.
+//! The record of removed and restored regions.
 
 use ratequeue_limiter::{
-    Command, LEVEL_REMOVALS, Placement, RegionRemoval, State, UsageFilter, UsagePeriod, caps,
+    Command, LEVEL_REMOVALS, LEVEL_RESTORES, LostNode, NameSample, Placement, RegionRemoval,
+    RegionRestore, State, UsageFilter, UsagePeriod, caps,
 };
 
-use super::Group;
+use super::{Group, resource};
 use crate::stored::hex;
 
 fn removal(region: &str, day: i32) -> Command {
@@ -48,5 +49,61 @@ fn a_removal_keeps_its_bytes() {
     assert_eq!(
         [hex(&command), hex(&meta)],
         ["1c02617050", "0000ffffffffffffffffff0109010261705000000000000000"]
+    );
+}
+
+fn lost(region: &str, id: u64) -> Command {
+    let (region, peer) = (Placement::new(region).unwrap(), "p:1".to_owned());
+    Command::RecordLostNode(LostNode { id, region, peer })
+}
+
+fn restore(region: &str, backup_day: i32, day: i32) -> Command {
+    let (region, dropped) = (Placement::new(region).unwrap(), NameSample::of(&[resource("r")]));
+    let missing = NameSample::default();
+    let restore = RegionRestore { region, node: 9, backup_day, day, dropped, missing };
+    Command::RecordRestore(Box::new(restore))
+}
+
+#[test]
+fn a_restore_replaces_only_the_removal_that_it_undoes() {
+    let mut group = Group::new();
+    group.apply(vec![removal("ap", 10), lost("ap", 1), lost("us", 2), removal("ap", 42)]);
+    group.apply(vec![restore("ap", 40, 43), restore("ap", 40, 44)]);
+    let state = State::from_records(group.state.to_records()).unwrap();
+    assert_eq!(removed(&state, UsagePeriod::Day, 10), ["ap"]);
+    assert!(removed(&state, UsagePeriod::Day, 11).is_empty());
+    assert_eq!((state.retired_nodes(), state.lost_nodes("us").len()), (&[1][..], 1));
+
+    for (period, first, last) in [(UsagePeriod::Day, 40, 43), (UsagePeriod::Month, 31, 58)] {
+        for day in 0..70 {
+            let filter = UsageFilter { prefix: String::new(), lane: None, from: day, to: day };
+            let expected = usize::from((first..=last).contains(&day));
+            assert_eq!(state.restores_in(period, &filter).len(), expected, "{period:?} {day}");
+        }
+    }
+}
+
+#[test]
+fn a_restored_cluster_may_reuse_the_ids_of_retired_nodes() {
+    let mut group = Group::new();
+    group.apply(vec![lost("ap", 1), lost("us", 2), restore("ap", 40, 43)]);
+    group.state.begin_epoch(1 << 50);
+    assert!(group.state.retired_nodes().is_empty() && group.state.lost_nodes("us").is_empty());
+    assert_eq!(group.state.restores().len(), 1);
+}
+
+#[test]
+fn a_restore_keeps_its_bytes() {
+    let (mut group, commands) = (Group::new(), [lost("ap", 1), lost("us", 2), restore("ap", 4, 5)]);
+    assert!(commands.iter().all(|command| command.level() == LEVEL_RESTORES));
+    group.apply(commands.to_vec());
+    let meta = group.state.to_records().next().unwrap();
+    assert_eq!(
+        [hex(&commands[0]), hex(&commands[2]), hex(&meta)],
+        [
+            "1d0102617003703a31",
+            "1e02617009080a010101720000",
+            "0000ffffffffffffffffff010a010202757303703a3101010102617009080a01010172000000000000000000"
+        ]
     );
 }

@@ -13,7 +13,7 @@
 //! acknowledged, and the group's response comes with the end. A new stream replaces the sender's
 //! previous one for that channel and group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -25,7 +25,7 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use parking_lot::{Mutex, RwLock};
 use ratequeue_link::{CallError, CallRefused, Link, LinkError, LinkOptions, NotSent, ProbeError};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 mod serve;
 
@@ -41,6 +41,9 @@ const END: u8 = 2;
 
 /// The bits above this one identify the sending process. Only streams of one process are ordered.
 const SESSION_SHIFT: u32 = 32;
+
+/// The response to every request of a retired node. Other versions compare this text.
+const RETIRED: &str = "the sender's region was restored without it";
 
 /// The [`Transport`] of all groups on this node.
 #[derive(Clone)]
@@ -62,6 +65,10 @@ struct Shared {
     /// Node addresses that override those in the groups' memberships.
     addresses: RwLock<BTreeMap<NodeId, Address>>,
     groups: RwLock<BTreeMap<String, Group>>,
+    /// The nodes whose requests are rejected.
+    retired: RwLock<BTreeSet<NodeId>>,
+    /// True once another node has rejected this one as retired.
+    is_retired: watch::Sender<bool>,
     /// The next outgoing stream number: a random process id and a counter.
     streams_made: AtomicU64,
     /// Incoming streams, one per node, channel and group.
@@ -80,6 +87,8 @@ impl Peers {
             pong: RwLock::default(),
             addresses: RwLock::default(),
             groups: RwLock::default(),
+            retired: RwLock::default(),
+            is_retired: watch::Sender::new(false),
             streams_made: AtomicU64::new(u64::from(rand::random::<u32>()) << SESSION_SHIFT),
             incoming: Mutex::default(),
         });
@@ -103,6 +112,18 @@ impl Peers {
     /// address, and an open stream would keep using its old one.
     pub fn set_addresses(&self, addresses: BTreeMap<NodeId, Address>) {
         *self.shared.addresses.write() = addresses;
+    }
+
+    /// Sets the nodes whose requests are all rejected, because other nodes have taken over their
+    /// region.
+    pub fn set_retired(&self, nodes: BTreeSet<NodeId>) {
+        *self.shared.retired.write() = nodes;
+    }
+
+    /// Waits until a ping shows that this node is retired.
+    pub async fn retired(&self) {
+        // Cannot fail, because `self` owns the sender.
+        let _ = self.shared.is_retired.subscribe().wait_for(|is_retired| *is_retired).await;
     }
 
     /// Sends a request to another node rather than to one of its groups. Dropping the future
@@ -137,8 +158,11 @@ impl Peers {
     ) -> Result<(Duration, Bytes), TransportError> {
         let since = Instant::now();
         let pong =
-            self.shared.call(&itself(node, address), Channel::Control, Bytes::new(), limit).await?;
-        Ok((since.elapsed(), pong))
+            self.shared.call(&itself(node, address), Channel::Control, Bytes::new(), limit).await;
+        if matches!(&pong, Err(TransportError::Unreachable(why)) if why == RETIRED) {
+            self.shared.is_retired.send_replace(true);
+        }
+        Ok((since.elapsed(), pong?))
     }
 
     /// Opens the connections that carry client requests to a node, in the background. The first

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use ratequeue_link::CallRefused;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{ALONE, END, ITEM, NODE, SESSION_SHIFT, Shared};
+use super::{ALONE, END, ITEM, NODE, RETIRED, SESSION_SHIFT, Shared};
 use crate::caps;
 use crate::group::Group;
 use crate::node::NodeId;
@@ -40,6 +40,9 @@ impl ratequeue_link::Service for Service {
     ) -> BoxFuture<'static, Result<Bytes, CallRefused>> {
         let refuse = |why: &str| std::future::ready(Err(CallRefused(why.to_owned()))).boxed();
         let Some(shared) = self.0.upgrade() else { return refuse("this node is stopping") };
+        if shared.retired.read().contains(&from) {
+            return refuse(RETIRED);
+        }
         if group == NODE {
             return match (channel, shared.calls.get().and_then(Weak::upgrade)) {
                 (Channel::Control, _) => std::future::ready(Ok(shared.pong.read().clone())).boxed(),

@@ -378,6 +378,8 @@ fn required_space(command: &Command) -> DiskPressure {
         | Command::Unclaim(_)
         | Command::Fence(_)
         | Command::RecordRemoval(_)
+        | Command::RecordLostNode(_)
+        | Command::RecordRestore(_)
         | Command::Tick => DiskPressure::Scarce,
     }
 }

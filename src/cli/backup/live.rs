@@ -6,12 +6,13 @@ use ratequeue_api::cluster::Role;
 use ratequeue_raft::BackupFrame;
 
 use super::destination::Destination;
+use super::omit_region;
 use super::writer::{Summary, Writer};
-use super::{RECOVERY, omit_region};
 use crate::auth::keyring::unix_ms;
 use crate::backup::{Manifest, Splitter};
 use crate::cli::cluster::{NodeReport, Target, check_authenticated};
 use crate::cli::failed;
+use crate::cluster::advice::WHOLE_RESTORE;
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
 
@@ -41,7 +42,7 @@ pub async fn back_up(
     }
     if let Some(why) = unavailable(&polled, GLOBAL) {
         let text =
-            format!("{}. If a majority of its voters is lost for good, {RECOVERY}", why.text);
+            format!("{}. If a majority of its voters is lost for good, {WHOLE_RESTORE}", why.text);
         return Err(Failed::new(why.exit, text));
     }
 

@@ -14,15 +14,10 @@ use super::cluster::Target;
 use super::output::{json, print, warn};
 use crate::exit::{Exit, Failed};
 
-/// The procedure for a cluster that has permanently lost a majority of a group.
-pub const RECOVERY: &str = "stop all nodes, run `ratequeue backup --data DIR --to FILE` with the \
-    data directory of a surviving node of each region, and create a new cluster from that file \
-    with `ratequeue restore`";
-
 /// Back up a running cluster, or the data directories of stopped nodes
 ///
 /// The backup has all resources, leases, queue positions and API keys. Use `ratequeue restore` to
-/// create a new cluster from it.
+/// create a new cluster from it, or to bring back one region.
 ///
 /// A running cluster keeps serving requests. Each group is copied at one point in time, with
 /// everything acknowledged before it.
@@ -39,7 +34,7 @@ pub struct Backup {
     /// least one node of each region; the newest copy of each group is used
     #[arg(long, value_name = "DIR", conflicts_with_all = ["cluster", "url"])]
     data: Vec<PathBuf>,
-    /// Leave out regions that cannot be copied, with their resources and leases, instead of failing.
+    /// Leave out regions that cannot be copied, with their resources, leases and usage, instead of failing.
     /// With --data, also salvage what is readable of a corrupt log
     #[arg(long)]
     allow_partial: bool,
@@ -78,7 +73,9 @@ fn omit_region(region: &str, why: Failed, allow_partial: bool) -> Result<(), Fai
             format!("{text}. To back up everything but region {region}, add --allow-partial");
         return Err(Failed::new(exit, text));
     }
-    warn(&format!("the backup lacks the resources and leases of region {region}: {text}"));
+    warn(&format!(
+        "the backup lacks the resources and leases of region {region}, and its usage: {text}"
+    ));
     Ok(())
 }
 

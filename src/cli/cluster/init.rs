@@ -18,9 +18,9 @@ use ratequeue_api::key::{CreateKeyRequest, KeyAction, KeyScope};
 
 use super::nodes::client_of;
 use super::{CONNECT_TIMEOUT, FILE, NodeReport, Nodes, POLL_INTERVAL, PollError, is_formed};
-use crate::cli::backup::RECOVERY;
 use crate::cli::connection::Access;
 use crate::cli::{failed, print};
+use crate::cluster::advice::WHOLE_RESTORE;
 use crate::config::{ClusterFile, GLOBAL};
 use crate::exit::{Exit, Failed};
 use crate::node::restored::first_number;
@@ -239,7 +239,7 @@ fn check_not_empty(polled: &[NodeReport]) -> Result<(), Failed> {
         (Some(formed), _) if empty.len() * 2 > polled.len() => format!(
             "node {} belongs to another cluster ({}), and nodes {empty:?} are empty: nothing was \
              formed. Give it an empty data directory or, if this is that cluster and the \
-             other nodes have lost their data, {RECOVERY}",
+             other nodes have lost their data, {WHOLE_RESTORE}",
             formed.node.id,
             formed.cluster_id().unwrap_or_default()
         ),

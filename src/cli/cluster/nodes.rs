@@ -13,9 +13,9 @@ use ratequeue_api::cluster::{
 };
 
 use super::{CONNECT_TIMEOUT, LEADER_TIMEOUT, NODE_TIMEOUT, POLL_INTERVAL, REFUSED_TIMEOUT};
-use crate::cli::backup::RECOVERY;
 use crate::cli::connection::Access;
 use crate::cli::failed;
+use crate::cluster::advice::WHOLE_RESTORE;
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
 
@@ -197,9 +197,13 @@ impl Nodes {
                 return Ok(leader);
             }
             if Instant::now() > give_up {
+                let recovery = match group {
+                    GLOBAL => format!("the whole cluster must be restored: {WHOLE_RESTORE}"),
+                    _ => "`ratequeue doctor` shows how to recover".to_owned(),
+                };
                 let text = format!(
                     "group {group} has no leader: check that a majority of its voters is running. \
-                     If a majority is lost for good, {RECOVERY}"
+                     If a majority is lost for good, {recovery}"
                 );
                 return Err(Failed::new(Exit::Failed, text));
             }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ratequeue_api::ErrorCode;
 use ratequeue_api::caps::PAGE_ITEMS_MAX;
 use ratequeue_api::client::Client;
-use ratequeue_api::cluster::ChangeKind;
+use ratequeue_api::cluster::{ChangeKind, ClusterView};
 use ratequeue_api::daily::{DailyUsage, UsageFilter};
 use ratequeue_storage::AtomicFile;
 
@@ -37,15 +37,14 @@ pub fn region_closed_by(leader: &NodeReport, id: u64) -> Option<&str> {
 pub async fn save_or_warn(nodes: &Nodes, leader: &NodeReport, region: &str) -> Option<PathBuf> {
     // The region's own node serves a page without a round trip between regions.
     let polled = nodes.poll().await.unwrap_or_default();
-    let own = polled
-        .iter()
-        .find(|it| it.group(region).is_some_and(|group| group.voters.contains(&it.node.id)));
-    let is_reachable = own.is_some()
-        || leader.view.iter().any(|view| view.regions.get(region).is_some_and(|it| it.reachable));
+    // A node that is about to restore the region has a group of that name, but serves nothing.
+    let mut members = polled.iter().filter(|it| leader.knows(it.node.id));
+    let own =
+        members.find(|it| it.group(region).is_some_and(|own| own.voters.contains(&it.node.id)));
     let mut source = Source {
         clients: [&own.unwrap_or(leader).client, &leader.client],
         region,
-        patience: if is_reachable { PAGE_PATIENCE } else { Duration::ZERO },
+        has_own_node: own.is_some(),
         has_filter: true,
     };
     match save(&mut source).await {
@@ -57,11 +56,20 @@ pub async fn save_or_warn(nodes: &Nodes, leader: &NodeReport, region: &str) -> O
         Ok(None) => eprintln!("ratequeue: region {region} has no usage to save"),
         Err(why) => warn(&format!("the usage of region {region} was not saved: {why}")),
     }
+    if source.is_lost().await {
+        warn(&format!(
+            "removing its last node drops the resources and usage of region {region}. Keep any \
+             surviving data directory and the latest backup, which still have them: see \
+             `ratequeue restore --help`"
+        ));
+    }
     None
 }
 
 /// Writes `{"daily": […], "monthly": […], "region": …}` to a new file, unless there are no rows.
 async fn save(source: &mut Source<'_>) -> Result<Option<PathBuf>, Box<dyn Error>> {
+    // The wait for a silent region invites an interrupt, which must not leave a temporary file.
+    source.next_page("month", &mut None).await?;
     let region = source.region;
     let path = new_path(region)?;
     let unwritable = |error| format!("cannot write {}: {error}", path.display());
@@ -97,18 +105,27 @@ struct Source<'a> {
     /// The second takes over after an error.
     clients: [&'a Client; 2],
     region: &'a str,
-    patience: Duration,
+    /// True if a voter of the region has responded. Otherwise both clients are the global leader.
+    has_own_node: bool,
     /// False once a node of an earlier release has rejected `placement`.
     has_filter: bool,
 }
 
 impl Source<'_> {
+    /// Returns true if neither this command nor the global leader reaches the region. The leader needs
+    /// a few seconds to notice a loss.
+    async fn is_lost(&self) -> bool {
+        let reaches =
+            |view: ClusterView| view.regions.get(self.region).is_some_and(|it| it.reachable);
+        !self.has_own_node && self.clients[0].cluster().await.is_ok_and(|view| !reaches(view))
+    }
+
     async fn next_page(
         &mut self,
         period: &str,
         cursor: &mut Option<String>,
     ) -> Result<Vec<DailyUsage>, String> {
-        let (mut filter, deadline) = (UsageFilter::default(), Instant::now() + self.patience);
+        let (mut filter, deadline) = (UsageFilter::default(), Instant::now() + PAGE_PATIENCE);
         [filter.period, filter.from, filter.to] =
             [period, "1970-01-01", "9999-12-31"].map(|text| Some(text.to_owned()));
         loop {
@@ -145,7 +162,7 @@ impl Source<'_> {
                 }
                 Err(error) => error.to_string(),
             };
-            if Instant::now() >= deadline {
+            if Instant::now() >= deadline || self.is_lost().await {
                 return Err(why);
             }
             self.clients.reverse();

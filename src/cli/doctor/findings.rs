@@ -10,8 +10,8 @@ use ratequeue_api::cluster::{
 
 use super::finding::Finding;
 use super::{health, voters};
-use crate::cli::backup::RECOVERY;
 use crate::cli::cluster::PollError;
+use crate::cluster::advice::{Recovery, WHOLE_RESTORE};
 use crate::config::GLOBAL;
 use crate::node::health::Cause;
 use crate::telemetry::notices;
@@ -182,7 +182,7 @@ fn nodes(probes: &[NodeProbe], groups: &BTreeMap<&str, GroupState<'_>>) -> Vec<F
         };
         // A membership change needs a quorum, so the remedy depends on what else is down.
         let remedy = if groups.is_empty() {
-            format!(". If most nodes have lost their data, {RECOVERY}")
+            format!(". If most nodes have lost their data, {WHOLE_RESTORE}")
         } else if groups.values().any(GroupState::lacks_quorum) {
             String::new()
         } else if groups.contains_key(region.as_str()) {
@@ -191,7 +191,8 @@ fn nodes(probes: &[NodeProbe], groups: &BTreeMap<&str, GroupState<'_>>) -> Vec<F
             )
         } else {
             format!(
-                ". If all of region {region} is lost for good, run `ratequeue cluster remove-node --id {id}`"
+                ". If all of region {region} is lost for good, {}. To give up the region's resources and usage instead, run `ratequeue cluster remove-node --id {id} --shrink`",
+                recovery(region, groups, probes)
             )
         };
         Some(Finding::bad("nodes", found, format!("{first}{remedy}")))
@@ -201,6 +202,15 @@ fn nodes(probes: &[NodeProbe], groups: &BTreeMap<&str, GroupState<'_>>) -> Vec<F
         return unreachable;
     }
     vec![Finding::ok("nodes", format!("{0} of {0} reachable", probes.len()))]
+}
+
+/// Returns the procedure for a group that has lost its majority.
+fn recovery(group: &str, states: &BTreeMap<&str, GroupState<'_>>, probes: &[NodeProbe]) -> String {
+    let global = states.get(GLOBAL).filter(|global| group != GLOBAL && !global.lacks_quorum());
+    let Some(GroupState { view, .. }) = global else { return WHOLE_RESTORE.to_owned() };
+    let nodes = probes.iter().map(|probe| &probe.node).filter(|node| node.region == group);
+    let nodes = nodes.map(|node| node.id).collect();
+    Recovery::choose(view.feature_level, &view.voters, &nodes).advice(group)
 }
 
 /// A group as its best-informed member sees it.
@@ -260,7 +270,7 @@ fn groups(states: &BTreeMap<&str, GroupState<'_>>, probes: &[NodeProbe]) -> Vec<
                 about,
                 format!("{name} has no leader: {reachable} of {voters} voters are reachable"),
                 if state.lacks_quorum() {
-                    format!("restart nodes: a quorum needs {majority}. If they are lost for good, {RECOVERY}")
+                    format!("restart nodes: a quorum needs {majority}. If they are lost for good, {}", recovery(name, states, probes))
                 } else {
                     "wait for the election. If it does not end, check the links and the nodes' logs".to_owned()
                 },

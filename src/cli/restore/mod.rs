@@ -1,5 +1,7 @@
 //! `ratequeue restore`.
 
+mod region;
+
 use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
@@ -9,10 +11,11 @@ use ratequeue_limiter::ApiKey;
 use ratequeue_storage::{AtomicFile, DataDir};
 
 use super::backup::source_path;
-use super::duration;
 use super::output::{PRIVATE, cell, print, printable, table, warn};
 use super::this_node::{Described, ThisNode};
+use super::{block_on, duration};
 use crate::auth::keyring::unix_ms;
+use crate::backup::region::RegionBackup;
 use crate::backup::{CopyError, Manifest, RestoreError, copy, read, valid_keys};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
@@ -28,6 +31,11 @@ use crate::node::DEV_REGION;
 /// Leases and fencing tokens issued after the backup are invalid in the new cluster. API keys
 /// revoked after the backup are valid again: the command lists the keys, so that you can revoke
 /// them.
+///
+/// With --region, one new node brings a lost region back while the other regions keep serving. Run
+/// it before you remove the region's old nodes: it checks the backup against the running cluster,
+/// changes nothing there, and prints the next steps. It takes the API key and the CA certificate
+/// from RATEQUEUE_API_KEY and RATEQUEUE_CA.
 #[derive(Debug, Args)]
 pub struct Restore {
     /// Backup written by `ratequeue backup`: a file, a named pipe, or - for standard input
@@ -42,6 +50,9 @@ pub struct Restore {
     /// The node's data directory, which must be empty or missing
     #[arg(long, env = "RATEQUEUE_DATA", value_name = "DIR")]
     data: PathBuf,
+    /// Restore only this region, into a running cluster
+    #[arg(long, value_name = "NAME", requires = "cluster")]
+    region: Option<String>,
 }
 
 impl Restore {
@@ -60,26 +71,59 @@ impl Restore {
             return Err(Failed::new(Exit::Data, text));
         }
 
-        // A pipe can be read only once, so the backup is checked after it is copied.
-        let pending = self.receive(&data)?;
+        if let (Some(region), Some(node), Some(cluster)) = (&self.region, &node, &self.cluster) {
+            return self.prepare_region(region, node, cluster, &data);
+        }
+
+        let pending = self.receive(&data.restored())?;
         let contents = Contents::read(pending.temporary_path(), &self.from)?;
         contents.check_regions(node.as_ref())?;
-        pending.keep().map_err(|error| self.write_error(&error))?;
+        self.keep(pending, &data)?;
 
         for region in &contents.manifest.missing_regions {
-            warn(&format!("the backup lacks region {region}: create its resources again"));
+            warn(&format!(
+                "the backup lacks region {region} and its usage rows: create its resources again"
+            ));
         }
         print(&(contents.summary(node.as_ref(), &self.data) + &contents.key_warning()));
         Ok(Exit::Done)
     }
 
-    /// Copies the backup into the data directory. The node finds it there once it is kept.
-    fn receive(&self, data: &DataDir) -> Result<AtomicFile, Failed> {
+    fn prepare_region(
+        &self,
+        region: &str,
+        node: &Described,
+        cluster: &Path,
+        data: &DataDir,
+    ) -> Result<Exit, Failed> {
+        if node.region != region {
+            let text = format!("node {} is in region {}, not {region}", node.id, node.region);
+            return Err(Failed::new(Exit::Usage, text));
+        }
+        let pending = self.receive(&data.pending_region())?;
+        let backup = RegionBackup::read(pending.temporary_path(), region);
+        let backup = backup.map_err(|error| unusable(error, &self.from))?;
+        block_on(async {
+            let old = region::check(cluster, node, &backup).await?;
+            self.keep(pending, data)?;
+            print(&region::summary(node, &backup, &old));
+            Ok(Exit::Done)
+        })
+    }
+
+    /// Leaves a checked backup for the node to find, in place of any earlier one.
+    fn keep(&self, pending: AtomicFile, data: &DataDir) -> Result<(), Failed> {
+        data.remove_backups().and_then(|()| pending.keep()).map_err(|it| self.write_error(&it))
+    }
+
+    /// Copies the backup into the data directory. It is checked there, because a pipe can be read
+    /// only once.
+    fn receive(&self, to: &Path) -> Result<AtomicFile, Failed> {
         let unreadable = |error: &dyn std::error::Error| {
             Failed::new(Exit::Data, format!("{}: {error}", self.from.display()))
         };
         let source = File::open(source_path(&self.from)).map_err(|error| unreadable(&error))?;
-        let pending = AtomicFile::create(&data.restored(), PRIVATE);
+        let pending = AtomicFile::create(to, PRIVATE);
         let pending = pending.map_err(|error| self.write_error(&error))?;
         match copy(BufReader::new(source), &pending.file) {
             Ok(()) => Ok(pending),
@@ -91,6 +135,18 @@ impl Restore {
     fn write_error(&self, error: &io::Error) -> Failed {
         Failed::new(Exit::Failed, format!("{}: {error}", self.data.display()))
     }
+}
+
+/// Converts an error in the copy of a backup, and makes it name the original.
+fn unusable(mut error: RestoreError, source: &Path) -> Failed {
+    if let RestoreError::Backup { file, .. }
+    | RestoreError::Copy { file, .. }
+    | RestoreError::NoRegion { file, .. } = &mut error
+    {
+        *file = source.display().to_string();
+    }
+    let exit = if error.is_about_data() { Exit::Data } else { Exit::Failed };
+    Failed::new(exit, error.to_string())
 }
 
 /// The contents of a verified backup.
@@ -114,14 +170,7 @@ impl Contents {
             resources += copied.state().resources_len();
             leases += copied.state().leases_live();
         });
-        let (manifest, checksum) = read.map_err(|mut error| {
-            if let RestoreError::Backup { file, .. } | RestoreError::Copy { file, .. } = &mut error
-            {
-                *file = source.display().to_string();
-            }
-            let exit = if error.is_about_data() { Exit::Data } else { Exit::Failed };
-            Failed::new(exit, error.to_string())
-        })?;
+        let (manifest, checksum) = read.map_err(|error| unusable(error, source))?;
         Ok(Self { manifest, checksum, resources, leases, keys })
     }
 

@@ -12,6 +12,7 @@ use super::super::book::{AddressBook, Entry};
 use super::super::global_voters;
 use super::super::region::Membership;
 use super::super::survey::RegionReport;
+use crate::cluster::advice::Recovery;
 use crate::config::GLOBAL;
 use crate::node::peer_calls::PeerError;
 
@@ -213,7 +214,11 @@ impl Cluster {
             let view = self.alive.contains(&node.id).then(|| self.view(node.id));
             (node.clone(), view.ok_or(PeerError::Failed))
         });
-        RegionReport { nodes: responses.collect(), region: region.to_owned() }
+        RegionReport {
+            nodes: responses.collect(),
+            region: region.to_owned(),
+            recovery: Recovery::Region,
+        }
     }
 }
 
@@ -257,5 +262,9 @@ pub fn report_of(group: &Group, nodes: &[NodeView]) -> RegionReport {
         let groups = BTreeMap::from([(group.name.clone(), group.view(node.id))]);
         (node.clone(), Ok(empty_view(node.id, groups)))
     };
-    RegionReport { nodes: nodes.iter().map(view).collect(), region: group.name.clone() }
+    RegionReport {
+        nodes: nodes.iter().map(view).collect(),
+        region: group.name.clone(),
+        recovery: Recovery::Region,
+    }
 }

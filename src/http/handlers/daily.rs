@@ -112,7 +112,7 @@ fn parse_cursor(text: &str) -> Option<(UsageKey, Date)> {
 }
 
 fn page_response(page: UsagePage, today: Date) -> Response {
-    let UsagePage { rows, more, unreachable, gaps, removals } = page;
+    let UsagePage { rows, more, unreachable, gaps, removals, restores } = page;
     let mut list = UsageList::default();
     list.next_cursor = rows.last().filter(|_| more).map(|row| cursor_text(&row.key, today));
     list.items = rows.into_iter().map(wire_row).collect();
@@ -120,6 +120,10 @@ fn page_response(page: UsagePage, today: Date) -> Response {
     list.warnings.extend(removals.iter().map(|RegionRemoval { region, day }| {
         let day = days::format(*day);
         format!("usage up to {day} may be incomplete: region {region} was removed on that day, with its rows")
+    }));
+    list.warnings.extend(restores.iter().map(|restore| {
+        let (from, to, region) = (days::format(restore.backup_day), days::format(restore.day), &restore.region);
+        format!("usage from {from} to {to} may be incomplete: region {region} was restored from a backup of {from}")
     }));
     json_response(&list)
 }

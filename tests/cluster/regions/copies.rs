@@ -11,7 +11,7 @@ use crate::machine_lock::MachineLock;
 
 /// The example from docs/regions.md, adapted so that a request costs 1.00 and a tenant may spend
 /// 10.00 per month. The price is per million requests.
-const TENANTS_YAML: &str = "
+pub const TENANTS_YAML: &str = "
 x-model: &model {concurrency: 100, price: {one: 1000000}, budgets: ['tenant:{lane}'], usage_days: 2}
 templates:
   tenants: {match: 'tenant:*', spend: 10/month, placement: global, regional_copies: true}
@@ -23,7 +23,7 @@ resources:
 /// Each region's node id, and the resource that is placed in that region.
 const MODELS: [(u64, &str); 3] = [(1, "eu"), (2, "us"), (3, "ap")];
 
-async fn cli(cluster: &Cluster, node: u64, args: &str) -> std::process::Output {
+pub async fn cli(cluster: &Cluster, node: u64, args: &str) -> std::process::Output {
     let urls = cluster.urls([node]);
     run(&[args.split(' ').collect(), vec!["--url", &urls]].concat(), &[]).await
 }
@@ -45,7 +45,7 @@ async fn with_tenants() -> Cluster {
 }
 
 /// Acquires and releases once for `acme`.
-async fn request(client: &Client, model: &str) -> ApiResponse {
+pub async fn request(client: &Client, model: &str) -> ApiResponse {
     let response = client.acquire(model, json!({"lane": "acme", "wait_ms": 0})).await;
     if response.is_success() {
         client.release(&response.id()).await;
@@ -54,7 +54,7 @@ async fn request(client: &Client, model: &str) -> ApiResponse {
 }
 
 /// Waits until the global budget of `acme` shows a spend of `units` currency units.
-async fn await_spend(client: &Client, units: u64) {
+pub async fn await_spend(client: &Client, units: u64) {
     let is_counted = async || {
         let usage = client.get("/v1/resources/tenant:acme/usage").await.body;
         (usage["limits"]["spend_per_month"]["used"] == units * 1_000_000).then_some(())

@@ -13,6 +13,7 @@ mod leader;
 mod loss;
 mod partition;
 mod placement;
+mod restore;
 mod visibility;
 mod voters;
 mod wan;

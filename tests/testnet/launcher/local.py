@@ -37,12 +37,12 @@ def leader_of(views: dict[int, View], group: str) -> int | None:
 class Command:
     """A command that runs in the background."""
 
-    def __init__(self, args: list[str], directory: Path) -> None:
+    def __init__(self, args: list[str], directory: Path, env: dict[str, str] | None = None) -> None:
         self.line = " ".join(args[1:])
         self._process = subprocess.Popen(
             args,
             cwd=directory,
-            env=clean_environment(),
+            env=clean_environment() | (env or {}),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -69,9 +69,9 @@ class Command:
 class LocalCluster(Cluster):
     process_group = 0
 
-    def __init__(self, binary: Path, folder: Path, host: str | None = None) -> None:
+    def __init__(self, binary: Path, folder: Path, host: str | None = None, round_trip_ms: int = 0) -> None:
         # The default round trip depends on the number of regions, so a new region would need restarts.
-        super().__init__(binary, folder, round_trip_ms=0)
+        super().__init__(binary, folder, round_trip_ms=round_trip_ms)
         self.regions: dict[int, str] = {}
         self._host = host or unique_host()
 

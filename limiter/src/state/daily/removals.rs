@@ -7,10 +7,11 @@ use crate::state::State;
 use crate::state::store::records::RecordKey;
 
 impl State {
-    /// Records a removal, in place of an earlier one of the same name.
     pub(crate) fn record_removal(&mut self, removal: RegionRemoval) -> Reply {
+        let keeps_earlier = self.level().keeps_earlier_removals();
         let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);
-        meta.removals.retain(|earlier| earlier.region != removal.region);
+        meta.removals
+            .retain(|it| it.region != removal.region || (keeps_earlier && it.day < removal.day));
         if meta.removals.len() >= caps::REMOVALS_MAX {
             meta.removals.remove(0);
         }
@@ -18,10 +19,13 @@ impl State {
         Reply::Noted
     }
 
-    /// The removed regions that may have had usage in the days of a query.
+    /// The removed regions that may have had usage in the days of a query, each with its last removal.
     #[must_use]
     pub fn removals(&self, period: UsagePeriod, filter: &UsageFilter) -> Vec<RegionRemoval> {
         let from = if period == UsagePeriod::Month { month_of(filter.from).0 } else { filter.from };
-        self.records.meta.removals.iter().filter(|removal| removal.day >= from).cloned().collect()
+        let all = &self.records.meta.removals;
+        let is_last =
+            |one: &RegionRemoval| !all.iter().any(|it| it.region == one.region && it.day > one.day);
+        all.iter().filter(|removal| removal.day >= from && is_last(removal)).cloned().collect()
     }
 }

@@ -38,6 +38,12 @@ impl State {
         (day != UNDATED).then_some((day, period.ends_at))
     }
 
+    /// The UTC day that the group has reached, if it keeps usage.
+    #[must_use]
+    pub fn usage_day(&self) -> Option<i32> {
+        self.today().map(|(day, _)| day)
+    }
+
     /// The expiry of a row that is kept for `days` after a day that ends at `day_ends`, if known.
     pub(super) fn expiry_after(&self, day_ends: Option<LogTime>, days: u64) -> u32 {
         let (now, day_ms) = (self.now(), CalendarPeriod::Day.length_ms());

@@ -32,6 +32,8 @@ impl State {
         let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);
         meta.leases_made = first;
         meta.fencing_token = first;
+        // A restored cluster has another id, which keeps all old nodes out, and may reuse their ids.
+        (meta.recovery.lost, meta.recovery.retired) = Default::default();
         self.edit_catalog().fencing_token = first;
 
         let claims: Vec<u64> = self.records.claims.iter().map(|(id, _)| id).collect();

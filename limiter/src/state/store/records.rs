@@ -14,10 +14,11 @@ use crate::model::daily::RegionRemoval;
 use crate::model::ids::{BlockId, LaneId, LeaseSeq, ResourceId, RowId};
 use crate::model::level::{
     Features, LEVEL_BUDGETS, LEVEL_COPIES, LEVEL_DELETE_USAGE, LEVEL_FEEDBACK, LEVEL_MONTHS,
-    LEVEL_REMOVALS, LEVEL_SHARING,
+    LEVEL_REMOVALS, LEVEL_RESTORES, LEVEL_SHARING,
 };
 use crate::model::name::RequestId;
 use crate::model::outcome::{Reply, ResourceView};
+use crate::model::recovery::Recovery;
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::blocks::Block;
@@ -418,6 +419,8 @@ pub struct Meta {
     pub(crate) first_date: Option<i32>,
     /// In the global group: the removed regions, earliest first.
     pub(crate) removals: Vec<RegionRemoval>,
+    /// In the global group: the lost nodes and the restored regions.
+    pub(crate) recovery: Recovery,
 }
 stored!(Meta: [] now [leases_made, resources_made, requests_remembered, fencing_token, forgotten_early] {
     1: lanes_made since LEVEL_SHARING,
@@ -429,6 +432,7 @@ stored!(Meta: [] now [leases_made, resources_made, requests_remembered, fencing_
     7: receipts since LEVEL_COPIES,
     8: first_date since LEVEL_DELETE_USAGE,
     9: removals since LEVEL_REMOVALS,
+    10: recovery since LEVEL_RESTORES,
 });
 
 /// The retained response to a change.

@@ -9,6 +9,7 @@
 mod cases;
 mod clocks;
 mod random;
+mod restore;
 mod stored;
 
 use ratequeue_limiter::{
