@@ -4,8 +4,17 @@ use ratequeue_api::client::ClientError;
 use ratequeue_api::{ErrorCode, Problem};
 
 use super::duration;
-use super::output::printable;
+use super::output::{printable, warn};
 use crate::exit::{Exit, Failed};
+use crate::http::money::IN_MILLIONTHS;
+
+/// Prints a warning of the server, unless it is about a small cap. The commands check those
+/// themselves, because only they know that `--spend 0.05/day` was given in whole currency.
+pub fn server_warning(warning: &str) {
+    if !warning.contains(IN_MILLIONTHS) {
+        warn(warning);
+    }
+}
 
 /// Builds the error that a node would respond with.
 pub fn rejection(problem: Problem) -> ClientError {

@@ -20,6 +20,9 @@ use crate::node::peer_calls::Verdict;
 use crate::node::slow_reads::{NotRead, READS_MAX};
 use crate::service::{Cause, Denied, ServiceError};
 
+const IS_TEMPLATE: &str = " A template has that name: use /v1/templates or the `ratequeue template` \
+    commands for it, or name one of its instances.";
+
 /// The retry delay that a busy node suggests.
 const BUSY_RETRY_MS: u64 = 1_000;
 
@@ -380,10 +383,13 @@ fn overlap(other: &ClaimView) -> Failure {
 
 impl From<ServiceError> for Failure {
     fn from(error: ServiceError) -> Self {
-        let ServiceError { cause, resource, group, index, quotas } = error;
+        let ServiceError { cause, resource, group, index, quotas, names_template } = error;
         let is_wrong_region = matches!(*cause, Cause::WrongRegion);
         let failure = caused(*cause, resource.as_ref(), group.as_ref());
         let mut failure = Self { index, group, is_wrong_region, quotas, ..failure };
+        if names_template {
+            failure.problem.detail += IS_TEMPLATE;
+        }
         let named = resource.map(|resource| resource.template_name().to_owned());
         failure.problem.resource = failure.problem.resource.take().or(named);
         failure

@@ -24,6 +24,8 @@ pub struct ServiceError {
     pub index: Option<u64>,
     /// The remaining quota, if an acquire was [limited](Self::is_limited).
     pub quotas: Option<Arc<Quotas>>,
+    /// The resource does not exist, but a template has its name.
+    pub names_template: bool,
 }
 
 /// The cause of a failed request.
@@ -266,7 +268,14 @@ impl ServiceError {
 
 impl From<Cause> for ServiceError {
     fn from(cause: Cause) -> Self {
-        Self { cause: Box::new(cause), resource: None, group: None, index: None, quotas: None }
+        Self {
+            cause: Box::new(cause),
+            resource: None,
+            group: None,
+            index: None,
+            quotas: None,
+            names_template: false,
+        }
     }
 }
 

@@ -101,7 +101,8 @@ impl<'a> Router<'a> {
         let Some(home) =
             self.member.locate_linearizable(name).await.map_err(|error| about(error.into()))?
         else {
-            return self.unlocated(name, &handle).await.map_err(about)?;
+            let attempt = self.unlocated(name, &handle).await.map_err(about).flatten();
+            return attempt.map_err(|error| self.note_template(name, error));
         };
         let attempt = self.at(&home.placement, &handle).await.map_err(about)?;
         if attempt.as_ref().is_err_and(ServiceError::is_wrong_region) && !self.context.is_relayed {
@@ -276,6 +277,16 @@ impl<'a> Router<'a> {
             Err(RelayError::WrongRegion) => Ok(Err(Cause::WrongRegion.into())),
             Err(error) => Err(not_relayed(placement, error)),
         }
+    }
+
+    /// Notes that a missing resource has the name of a template, if the caller may know that.
+    fn note_template(&self, name: &ResourceName, mut error: ServiceError) -> ServiceError {
+        let template = name.of_template();
+        error.names_template = error.is_not_found()
+            && !name.is_template()
+            && self.context.caller.may_read(&template)
+            && self.member.locate(&template).is_some();
+        error
     }
 
     fn own(&self) -> &str {

@@ -2,6 +2,7 @@
 //! and deleted like a resource, under a reserved name.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ratequeue_limiter::{
     Action, Condition, PatchResource, PutResource, Refusal, RequestId, ResourceName, ResourceView,
@@ -11,8 +12,11 @@ use ratequeue_raft::Group;
 
 use super::error::ServiceError;
 use super::router::Handled;
-use super::{Caller, RequestContext, Routed, Service};
+use super::{Caller, RequestContext, Routed, Service, warnings};
 use crate::node::peer_calls::TemplateView;
+
+/// The longest time by which a warning delays a change.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Adds the current number of instances to the view of a template.
 pub fn template_view(state: &State, view: ResourceView) -> TemplateView {
@@ -41,6 +45,19 @@ pub async fn authorize(
 }
 
 impl Service {
+    /// Returns the warning for a change that would create the instance `name`, if a group of this
+    /// node decides it. Call it before the change.
+    pub async fn new_instance_warning(&self, name: &ResourceName) -> Option<String> {
+        let member = self.node.member()?;
+        let group = member.group_of(&member.locate(name)?.placement)?;
+        let template =
+            || group.read(|state| state.template_of(name).filter(|_| !state.has_resource(name)));
+        template()?;
+        // This replica may not have the instance yet.
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, group.read_barrier()).await;
+        Some(warnings::new_instance(name, &template()?.name))
+    }
+
     /// Patches a name that a template covers, by creating an override with the patched definition.
     /// Returns `None` if no template covers the name, or if it has an override by now.
     pub(super) async fn patch_instance(

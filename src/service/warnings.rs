@@ -1,8 +1,8 @@
 //! Warnings about requests that are accepted but probably mistaken.
 
 use ratequeue_limiter::{
-    Cost, Grants, LaneKey, LaneSpec, LimitName, Load, Patch, Phase, Reply, ResourcePatch,
-    ResourceSpec, ResourceView, Rule, TtlMs, caps,
+    Cost, Grants, LaneKey, LaneSpec, LimitName, Load, Patch, Phase, Reply, ResourceName,
+    ResourcePatch, ResourceSpec, ResourceView, Rule, TtlMs, caps,
 };
 
 /// The warning for a release or extend whose newer fields were dropped.
@@ -11,6 +11,10 @@ pub const FEEDBACK_IGNORED: &str = "The feedback in this request was ignored: it
 
 /// The start of the warning of [`capped_ttl`].
 pub const TTL_CAPPED: &str = "ttl_ms is capped";
+
+/// The end of the warning of [`new_instance`].
+pub const NEW_INSTANCE: &str =
+    "If you meant a name that is in use, check its spelling and its case.";
 
 /// Maximum number of dropped settings that a warning names.
 const DROPPED_NAMES_MAX: usize = 8;
@@ -25,6 +29,14 @@ pub fn capped_ttl(spec: &ResourceSpec, requested: Option<TtlMs>) -> Option<Strin
              or raise that setting."
         )
     })
+}
+
+/// Warns that a change had to create its instance, as it does for a mistyped tenant.
+pub fn new_instance(name: &ResourceName, template: &ResourceName) -> String {
+    let template = template.template_name();
+    format!(
+        "{name} had no usage, so this change created it from the template {template}. {NEW_INSTANCE}"
+    )
 }
 
 /// Warns about a map in `field` that no limit counts, because one typo would disable a limit.

@@ -21,6 +21,7 @@ mod lanes;
 mod leases;
 mod limits_change;
 mod metrics;
+mod mistakes;
 mod notices;
 mod openapi;
 mod pace_stats;

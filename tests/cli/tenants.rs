@@ -43,3 +43,23 @@ async fn stats_work_with_more_tenants_than_they_can_show() {
     );
     assert_stderr(&cli(client, "template stats absent").await, 1, &["template list"]);
 }
+
+#[tokio::test]
+async fn mistaken_names_and_amounts_get_one_piece_of_advice() {
+    let node = with_tenants().await;
+    let client = &node.client;
+    for (line, code, advice) in [
+        ("resource create openai/* --preset openai", 2, "ratequeue template create"),
+        ("resource set tenant:* --spend 200/month", 2, "ratequeue template set"),
+        ("resource set tenants --spend 200/month", 1, "the template for tenant:*"),
+        ("resource get tenants", 1, "the template for tenant:*"),
+        ("resource pause tenants", 1, "`ratequeue template`"),
+        ("resource pause tenant:Acme", 0, "tenant:Acme had no usage"),
+    ] {
+        assert_stderr(&cli(client, line).await, code, &[advice]);
+    }
+    let in_millionths = cli(client, "template set tenants spend_per_month.quota=500").await;
+    assert_eq!(assert_stderr(&in_millionths, 0, &[]).matches("500 means").count(), 1);
+    let in_currency = cli(client, "template set tenants --spend 0.05/month").await;
+    assert!(!assert_stderr(&in_currency, 0, &[]).contains("millionths"));
+}

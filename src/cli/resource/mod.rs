@@ -77,13 +77,21 @@ impl Resource {
 
 /// Reads a resource that must exist.
 async fn fetch(client: &Client, name: &str) -> Result<ResourceDetail, Failed> {
-    client.resource_as(name).await.map_err(failed)?.ok_or_else(|| not_found(name))
+    match client.resource_as(name).await.map_err(failed)? {
+        Some(resource) => Ok(resource),
+        None => Err(not_found(client, name).await),
+    }
 }
 
-pub(super) fn not_found(name: &str) -> Failed {
-    let text =
-        format!("resource {name} not found. Run `ratequeue resource list` to see all resources.");
-    Failed::new(Exit::Refused, text)
+pub(super) async fn not_found(client: &Client, name: &str) -> Failed {
+    let advice = match client.template(name).await {
+        Ok(Some(template)) => format!(
+            "It is the template for {}: use `ratequeue template get {name}`, `template set` or `template stats`",
+            template.pattern
+        ),
+        Ok(None) | Err(_) => "Run `ratequeue resource list` to see all resources".to_owned(),
+    };
+    Failed::new(Exit::Refused, format!("resource {name} not found. {advice}."))
 }
 
 pub fn print_changes(name: &str, action: &str, changes: &[String]) {

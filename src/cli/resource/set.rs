@@ -88,8 +88,10 @@ async fn future_instance(client: &Client, name: &str) -> Result<ResourceDetail, 
         listed => listed.map_err(failed)?.0,
     };
     let matching = templates.into_iter().filter(|view| name.starts_with(prefix(&view.pattern)));
-    let longest = matching.max_by_key(|view| view.pattern.len());
-    let mut instance = longest.ok_or_else(|| not_found(name))?.base;
+    let Some(longest) = matching.max_by_key(|view| view.pattern.len()) else {
+        return Err(not_found(client, name).await);
+    };
+    let mut instance = longest.base;
     instance.template = Some(std::mem::replace(&mut instance.name, name.to_owned()));
     Ok(instance)
 }

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::cli::output::warn;
 use crate::document::relaxed::Mismatch;
-use crate::http::money::{NAME_PREFIX, is_money};
+use crate::http::money::{AMOUNT_PLAUSIBLE_MIN, NAME_PREFIX, is_money};
 
 /// The error for `--spend` on a resource that is not a budget, where it would never limit.
 pub const NEEDS_BUDGET: &str = "only a budget limits spend, so --spend (`spend` in a file) does not \
@@ -35,8 +35,6 @@ const PRESET_PRICES: [&str; 9] = [
 const PRICE_PLAUSIBLE_MIN: u64 = 1_000;
 /// A price `one` below this was probably meant for one request, and not for a million.
 const REQUEST_PRICE_PLAUSIBLE_MIN: u64 = 1_000_000;
-/// A quota or usage of a limit below this was probably meant as whole currency.
-const AMOUNT_PLAUSIBLE_MIN: u64 = 100_000;
 
 /// Parses one price, such as `input=2.50`.
 pub fn parse_price(text: &str) -> Result<(String, u64), String> {

@@ -95,7 +95,7 @@ pub async fn show(
     for name in names {
         match read(client, name, range).await {
             Ok(Some(summary)) => all.extend([(name, summary)]),
-            Ok(None) => failures.say(name, &resource::not_found(name)),
+            Ok(None) => failures.say(name, &resource::not_found(client, name).await),
             // An invalid range would fail for every resource.
             Err(error) if error.code() == Some(ErrorCode::BadRequest) => return Err(failed(error)),
             Err(error) => failures.say(name, &failed(error)),

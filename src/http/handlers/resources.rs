@@ -16,7 +16,7 @@ use super::{respond, respond_in};
 use crate::http::extract::{BufferedRequest, Precondition, QueryParams, RequestKey, ResourcePath};
 use crate::http::problem::Failure;
 use crate::http::response::json_response;
-use crate::http::{convert, preset_burst};
+use crate::http::{convert, money, preset_burst};
 use crate::service::{Attempt, Page, PageQuery, ResourceQuery, Service, budget_warnings, warnings};
 
 /// The body of a request that takes no fields.
@@ -116,6 +116,7 @@ pub async fn put_with(
         warnings.extend(warnings::short_windows(spec, group.distance_margin_ms()));
         warnings.extend(warnings::lost_window_bounds(before.as_deref(), spec));
         warnings.extend(preset_burst::warnings(body));
+        warnings.extend(money::small_caps(spec, |_| true));
         warnings.extend(warnings::lost_lane_settings(before.as_deref(), spec));
         warnings.extend(budget_warnings::dropped(before.as_deref(), &put.resource));
         warnings.extend(budget_warnings::dropped_copies(before.as_deref(), &put.resource));
@@ -177,6 +178,7 @@ pub async fn patch_with(
         PatchResource { request: key, resource, patch, condition: Condition::Any, scope: None };
 
     let (context, placement) = (request.into_context(), body.placement.as_deref());
+    let of_instance = service.new_instance_warning(&patch.resource).await;
     let change = |condition| {
         let command = Command::PatchResource(PatchResource { condition, ..patch.clone() });
         service.change(&patch.resource, command, placement, &context)
@@ -191,6 +193,10 @@ pub async fn patch_with(
             is_default.then_some(name)
         });
         let mut warnings = warnings::of_definition(&view.spec, without_cost);
+        warnings.extend(money::small_caps(&view.spec, |name| {
+            let change = body.limits.get(name).and_then(Option::as_ref);
+            change.is_some_and(|it| it.quota.is_some() || it.burst.is_some())
+        }));
         warnings.extend(warnings::unscaled_bursts(&view.spec, &patch.patch));
         warnings.extend(warnings::short_windows(&view.spec, group.distance_margin_ms()));
         warnings.extend(of_bursts.unwrap_or_default());
@@ -201,6 +207,7 @@ pub async fn patch_with(
         warnings.extend(budget_warnings::ineligible_cap(&view));
         warnings.extend(unusable);
         warnings.extend(service.unaware_regions(before.as_deref(), &view.spec));
+        warnings.extend(of_instance);
         render(&view, group, warnings)
     }))
 }
@@ -227,10 +234,7 @@ pub async fn pause(
     let PauseRequest { for_ms, reason, .. } = request.json()?;
     let pause = Command::Pause(Pause { request: key, resource: resource.clone(), for_ms, reason });
     pause.validate()?;
-    let routed = service.change(&resource, pause, None, &request.into_context()).await?;
-    Ok(respond_in(routed, |view, group| {
-        resource_response(&view, group, service.unaware_regions(None, &view.spec))
-    }))
+    change_pause(&service, &resource, pause, request).await
 }
 
 /// Resume a resource
@@ -255,9 +259,20 @@ pub async fn resume(
 ) -> Result<Response, Failure> {
     let Empty {} = request.json()?;
     let resume = Command::Resume(Resume { request: key, resource: resource.clone() });
-    let routed = service.change(&resource, resume, None, &request.into_context()).await?;
+    change_pause(&service, &resource, resume, request).await
+}
+
+async fn change_pause(
+    service: &Service,
+    resource: &ResourceName,
+    command: Command,
+    request: BufferedRequest,
+) -> Result<Response, Failure> {
+    let of_instance = service.new_instance_warning(resource).await;
+    let routed = service.change(resource, command, None, &request.into_context()).await?;
     Ok(respond_in(routed, |view, group| {
-        resource_response(&view, group, service.unaware_regions(None, &view.spec))
+        let warnings = service.unaware_regions(None, &view.spec).into_iter().chain(of_instance);
+        resource_response(&view, group, warnings.collect())
     }))
 }
 

@@ -70,9 +70,11 @@ pub async fn set(
     let (used, lane) = (convert::used_by_limit(&used)?, convert::lanes::named(lane.as_deref())?);
     let set = SetUsage { request: key, resource, lane, used };
     Command::SetUsage(set.clone()).validate()?;
+    let of_instance = service.new_instance_warning(&set.resource).await;
     let routed = service.set_usage(&set, &request.into_context()).await?;
     Ok(respond(routed, |report, _| {
-        usage_response(&set.resource, &report, service.unaware_regions(None, &report.spec))
+        let warnings = service.unaware_regions(None, &report.spec).into_iter().chain(of_instance);
+        usage_response(&set.resource, &report, warnings.collect())
     }))
 }
 

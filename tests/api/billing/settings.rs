@@ -137,7 +137,7 @@ async fn a_change_warns_if_a_spending_cap_can_no_longer_be_a_budget() {
 
     let slots = json!({"limits": concurrency(3)});
     let warning = "tenant:acme limits spend, but cannot be a budget, because it has a concurrency";
-    client.patch("/v1/resources/tenant:acme", slots).await.warns(&[warning]);
+    client.patch("/v1/resources/tenant:acme", slots).await.warns(&[warning, "had no usage"]);
     let lanes = json!({"lanes": {"a": {"weight": 2}}});
     client.patch("/v1/templates/tenants", lanes).await.warns(&["tenants limits spend"]);
     client.patch("/v1/templates/tenants", json!({"lanes": null})).await.warns(&[]);

@@ -14,10 +14,12 @@ use futures::{StreamExt, stream};
 use self::names::{Mapping, name_or_pattern};
 use super::print_changes;
 use crate::cli::completions::resource_names;
+use crate::cli::messages::server_warning;
 use crate::cli::output::{Failures, print};
 use crate::cli::progress::Progress;
 use crate::cli::{REQUEST_TIMEOUT, Server};
 use crate::exit::{Exit, Failed};
+use crate::service::warnings::NEW_INSTANCE;
 
 /// Maximum number of names in progress. The leader commits their changes in shared log entries.
 const CONCURRENCY: usize = 64;
@@ -56,6 +58,12 @@ impl CopyUsage {
         // The quick failover of other commands would mistake a node that is busy with these
         // requests for a dead one.
         let client = self.server.access.client(self.server.url(), REQUEST_TIMEOUT)?;
+        // Creating instances is this command's purpose.
+        let client = client.with_warning_handler(|warning| {
+            if !warning.ends_with(NEW_INSTANCE) {
+                server_warning(warning);
+            }
+        });
         let pairs = mapping.pairs(&client).await?;
 
         let copy = async |pair| (pair, step::copy(&client, pair, self.dry_run).await);

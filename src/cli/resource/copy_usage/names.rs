@@ -47,7 +47,9 @@ impl<'a> Mapping<'a> {
     pub async fn pairs(&self, client: &Client) -> Result<Vec<Pair>, Failed> {
         match *self {
             Self::Names { old, new } => {
-                step::usage(client, old).await?.ok_or_else(|| not_found(old))?;
+                if step::usage(client, old).await?.is_none() {
+                    return Err(not_found(client, old).await);
+                }
                 step::usage(client, new).await?.ok_or_else(|| step::no_target(new))?;
                 // An instance that is not in use does not exist, and has nothing to copy.
                 let found = client.resource_as(old).await.map_err(failed)?;

@@ -1,0 +1,82 @@
+//! Warnings and errors for mistaken changes of tenants.
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::harness::InProcessNode;
+
+fn cap(quota: u64) -> Value {
+    json!({"spend_per_month": {"kind": "rate", "quota": quota, "period": "month", "cost": "spend"}})
+}
+
+async fn with_tenants(node: InProcessNode) -> InProcessNode {
+    let template = json!({"match": "tenant:*", "limits": cap(100_000_000)});
+    node.client.define("tenants", template).await.warns(&[]);
+    node
+}
+
+#[tokio::test]
+async fn only_a_change_that_creates_its_instance_warns() {
+    let node = with_tenants(InProcessNode::start().await).await;
+    let client = &node.client;
+    let changes = [
+        (Method::POST, "/pause", json!({})),
+        (Method::POST, "/resume", json!({})),
+        (Method::POST, "/usage", json!({"used": {"spend_per_month": 5_000_000}})),
+        (Method::PATCH, "", json!({"limits": {"spend_per_month": {"quota": 500_000_000}}})),
+    ];
+    for (nth, (method, route, body)) in changes.into_iter().enumerate() {
+        let change = async |name: &str| {
+            let path = format!("/v1/resources/{name}{route}");
+            client.request(method.clone(), &path, &[], Some(body.clone())).await
+        };
+        let (real, typo) = (format!("tenant:acme{nth}"), format!("tenant:Acme{nth}"));
+        client.granted(&real, json!({"load": {"spend": 1}})).await;
+        change(&real).await.warns(&[]);
+        change(&typo).await.warns(&[&format!(
+            "{typo} had no usage, so this change created it from the template tenants"
+        )]);
+    }
+    client.define("tenant:new", json!({"limits": cap(500_000_000)})).await.warns(&[]);
+}
+
+#[tokio::test]
+async fn a_cap_that_looks_like_whole_currency_warns_when_it_is_set() {
+    let node = with_tenants(InProcessNode::start().await).await;
+    let client = &node.client;
+    let warning = ["500 means 0.0005. For 500.00, write 500000000."];
+    client.define("own", json!({"limits": cap(500)})).await.warns(&warning);
+    client.define("teams", json!({"match": "team:*", "limits": cap(500)})).await.warns(&warning);
+    for path in ["/v1/resources/own", "/v1/templates/tenants"] {
+        let quota = |n: u64| json!({"limits": {"spend_per_month": {"quota": n}}});
+        client.patch(path, quota(100_000)).await.warns(&[]);
+        client.patch(path, quota(500)).await.warns(&warning);
+        client.patch(path, json!({"queue": {"max_waiting": 5}})).await.warns(&[]);
+    }
+    // Prepaid credit has its amount in the burst.
+    let credit = json!({"kind": "rate", "algorithm": "token_bucket", "quota": 1, "window_ms": 86_400_000, "burst": 5_000_000, "cost": "spend"});
+    client.define("credit", json!({"limits": {"spend_per_day": credit}})).await.warns(&[]);
+}
+
+#[tokio::test]
+async fn a_pattern_or_the_name_of_a_template_leads_to_the_template_commands() {
+    let node = with_tenants(InProcessNode::with_keys().await).await;
+    let client = &node.client;
+    let pattern = client.put("/v1/resources/openai%2F*", json!({"limits": cap(1)})).await;
+    pattern.problem(400, "bad-request").assert_detail(&["ratequeue template create"]);
+
+    let path = "/v1/resources/tenants";
+    for response in [
+        client.get(path).await,
+        client.patch(path, json!({})).await,
+        client.post_idempotent(&format!("{path}/pause"), "k", json!({})).await,
+        client.delete(path).await,
+        client.acquire("tenants", json!({})).await,
+    ] {
+        response.problem(404, "resource-not-found").assert_detail(&["`ratequeue template`"]);
+    }
+    let outsider = client.scoped("read", &["tenants"]).await;
+    for response in [outsider.get(path).await, client.get("/v1/resources/absent").await] {
+        assert!(!response.problem(404, "resource-not-found").text.contains("template"));
+    }
+}
