@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use crate::exit::{Exit, Failed};
+use crate::telemetry::escape::{escape_json, is_unprintable};
 use crate::telemetry::stderr;
 
 /// File mode for secrets.
@@ -65,6 +66,11 @@ pub fn warn(warning: &str) {
     }
 }
 
+/// Prints a remark to standard error, where scripts that read the output do not see it.
+pub fn note(text: &str) {
+    stderr::print(&format!("ratequeue: {}", printable(text)));
+}
+
 /// Formats a value as one line of JSON.
 pub fn json_line(value: &impl Serialize) -> String {
     escape_json(&serde_json::to_string(value).unwrap_or_default())
@@ -73,19 +79,6 @@ pub fn json_line(value: &impl Serialize) -> String {
 /// Formats a value as indented JSON.
 pub fn json(value: &impl Serialize) -> String {
     escape_json(&serde_json::to_string_pretty(value).unwrap_or_default()) + "\n"
-}
-
-/// Escapes the characters of [`is_unprintable`] that JSON allows in strings. The value is the same.
-fn escape_json(json: &str) -> String {
-    let mut escaped = String::with_capacity(json.len());
-    for c in json.chars() {
-        if c != '\n' && is_unprintable(c) {
-            escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
-        } else {
-            escaped.push(c);
-        }
-    }
-    escaped
 }
 
 /// Formats a table with aligned columns. Control characters are escaped, because names and metadata
@@ -112,13 +105,6 @@ pub fn table(titles: &[&str], rows: &[Vec<String>]) -> String {
 pub fn notes(lines: impl IntoIterator<Item = String>) -> String {
     let lines: String = lines.into_iter().map(|line| line + "\n").collect();
     if lines.is_empty() { lines } else { format!("\n{lines}") }
-}
-
-/// Returns true for control characters, and for those that reorder text, break lines or hide.
-fn is_unprintable(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}')
-        || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}')
 }
 
 /// Like [`printable`], but keeps the line breaks of a message.

@@ -3,20 +3,25 @@
 use std::net::{IpAddr, SocketAddr};
 
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
 use ipnet::IpNet;
 use ratequeue_api::header as names;
-use ratequeue_limiter::KeyId;
 use serde::Serialize;
+use serde_json::{Map, Value};
 
-use crate::service::Service;
+use super::body;
+use super::validate::READ_ONLY;
+use crate::service::{Caller, Service};
+use crate::telemetry::escape::escape_json;
 use crate::telemetry::stderr;
 
 /// Characters of a path that are logged.
 const PATH_LEN_MAX: usize = 300;
 /// Characters of a query that are logged: enough for an encoded prefix and lane, and their dates.
 const QUERY_LEN_MAX: usize = 1_500;
+/// Bytes of values that are logged: enough for the limits and prices of any resource.
+const VALUES_BYTES_MAX: usize = 8 * 1024;
 
 /// A response extension with the id of the object that the request created.
 #[derive(Debug, Clone)]
@@ -42,6 +47,14 @@ pub struct AuditRecord {
     /// The id of the object that the request created.
     #[serde(skip_serializing_if = "Option::is_none")]
     made: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_name: Option<String>,
+    /// The fields of the request's body.
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    values: Map<String, Value>,
+    /// The fields that did not fit into `values`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    omitted: Vec<String>,
     /// Any client can cause such a record, so they are rate limited. A request counts as denied
     /// until it is authenticated.
     #[serde(skip)]
@@ -65,15 +78,41 @@ impl AuditRecord {
             status: None,
             index: None,
             made: None,
+            key_name: None,
+            values: Map::new(),
+            omitted: Vec::new(),
             is_denied: true,
             service: service.clone(),
         }
     }
 
     /// Records that the request was authenticated.
-    pub fn set_key(&mut self, id: Option<KeyId>) {
-        self.key = id.map(|id| id.to_string());
+    pub fn set_caller(&mut self, caller: &Caller) {
+        self.key = caller.key_id().map(|id| id.to_string());
+        self.key_name = caller.key().map(|key| key.name.to_string());
         self.is_denied = false;
+    }
+
+    /// Records the body of an authorized request. The largest fields of a large body are omitted, so
+    /// that a long list of lanes cannot hide a cap.
+    pub fn set_values(&mut self, text: &[u8]) {
+        let parsed = serde_json::from_slice(text).ok().or_else(|| body::tree(text, &[]).ok());
+        let Some(Value::Object(fields)) = parsed else { return };
+        let is_ignored =
+            |name: &str| self.method == Method::PUT.as_str() && READ_ONLY.contains(&name);
+        let fields = fields.into_iter().filter(|(name, _)| !is_ignored(name));
+        let sized = fields.map(|(name, value)| (name.len() + value.to_string().len(), name, value));
+        let mut sized: Vec<_> = sized.collect();
+        sized.sort_by_key(|(bytes, ..)| *bytes);
+        let mut total = 0;
+        for (bytes, name, value) in sized {
+            total += bytes;
+            if total <= VALUES_BYTES_MAX {
+                self.values.insert(name, value);
+            } else {
+                self.omitted.push(name);
+            }
+        }
     }
 
     /// Logs the record. Unless the request was denied, waits a bounded time for it to be written.
@@ -83,6 +122,10 @@ impl AuditRecord {
         self.index = index.and_then(|index| index.to_str().ok()?.parse().ok());
         self.made = response.extensions().get().map(|Created(id)| id.clone());
         self.is_denied = is_denied;
+        // A rejected request has set nothing, and its body could be any text, even a secret.
+        if is_denied || response.status().is_client_error() {
+            (self.values, self.omitted) = Default::default();
+        }
         drop(self);
         // Some handlers check the scope themselves.
         if !is_denied && response.status() != StatusCode::FORBIDDEN {
@@ -94,7 +137,7 @@ impl AuditRecord {
 
 impl Drop for AuditRecord {
     fn drop(&mut self) {
-        let json = || serde_json::to_string(self).unwrap_or_default();
+        let json = || escape_json(&serde_json::to_string(self).unwrap_or_default());
         if !self.is_denied {
             tracing::info!(name: stderr::AUDIT_EVENT, target: "audit", "{}", json());
         } else if self.service.may_log_denial() {

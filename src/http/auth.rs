@@ -3,6 +3,7 @@
 //! [`ROUTES`] states what each route requires; a route that is missing there is rejected. Handlers
 //! find the [`Caller`] in the request extensions and use it to filter lists and check leases.
 
+use axum::body::Body;
 use axum::extract::{FromRequestParts, MatchedPath, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
@@ -13,7 +14,7 @@ use ratequeue_tls::Role;
 
 use super::audit::AuditRecord;
 use super::conn::tls::ClientCertificate;
-use super::extract::{LeasePath, RequestKey, ResourcePath};
+use super::extract::{self, LeasePath, RequestKey, ResourcePath};
 use super::origin;
 use super::problem::Failure;
 use super::relayed::{CALLER_KEY, Relayed};
@@ -211,13 +212,35 @@ pub async fn guard(service: &Service, request: Request, next: Next) -> Response 
     let is_audited = needs.is_administrative() && !parts.method.is_safe() && !is_relayed(&parts);
     let mut record = is_audited.then(|| AuditRecord::new(service, &parts));
     let (response, is_denied) = match authorize(service, needs, &mut parts, &mut record).await {
-        Ok(_slot) => (next.run(Request::from_parts(parts, body)).await, false),
+        Ok(_slot) => match with_values(service, needs, parts, body, &mut record).await {
+            Ok(request) => (next.run(request).await, false),
+            Err(failure) => (failure.into_response(), false),
+        },
         Err(failure) => (failure.into_response(), true),
     };
     match record {
         Some(record) => record.finish(response, is_denied).await,
         None => response,
     }
+}
+
+/// Gives the audit record the values in a request's body. It omits those of a bootstrap or a join,
+/// which are the nodes' own messages.
+async fn with_values(
+    service: &Service,
+    needs: Needs,
+    parts: Parts,
+    mut body: Body,
+    record: &mut Option<AuditRecord>,
+) -> Result<Request, Failure> {
+    if let Some(record) = record
+        && !(needs == Needs::Bootstrap && is_cluster_route(&parts))
+    {
+        let text = extract::read(service, &parts, body).await?;
+        record.set_values(&text);
+        body = text.into();
+    }
+    Ok(Request::from_parts(parts, body))
 }
 
 /// Checks a request and stores its [`Caller`] in the extensions. The slot must be held until
@@ -244,7 +267,7 @@ pub async fn authorize(
         service.authenticate(credentials(parts, is_relayed)).await?
     };
     if let Some(record) = record {
-        record.set_key(caller.key_id());
+        record.set_caller(&caller);
     }
     let mut slot = None;
     if !is_relayed && caller.key().is_some() {
@@ -264,10 +287,16 @@ pub async fn authorize(
 /// Its key is ignored, because a node that is not a member yet cannot verify any. Other requests
 /// with a key get 503 there, so that their clients try the next node.
 async fn is_open_for_joining(service: &Service, needs: Needs, parts: &Parts) -> bool {
-    let is_cluster_route = |path: &MatchedPath| path.as_str().starts_with("/v1/cluster");
     matches!(needs, Needs::Bootstrap | Needs::AnyKey)
-        && parts.extensions.get().is_some_and(is_cluster_route)
+        && is_cluster_route(parts)
         && matches!(service.authenticate(Credentials::None).await, Ok(Caller::Bootstrap))
+}
+
+fn is_cluster_route(parts: &Parts) -> bool {
+    parts
+        .extensions
+        .get::<MatchedPath>()
+        .is_some_and(|path| path.as_str().starts_with("/v1/cluster"))
 }
 
 fn is_relayed(parts: &Parts) -> bool {

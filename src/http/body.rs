@@ -29,7 +29,11 @@ pub fn parse<T: DeserializeOwned>(
     converted.map(|Object(value)| value).map_err(|error| Failure::bad_request(error.to_string()))
 }
 
-fn tree(body: &[u8], ignored: &[&str]) -> Result<Value, Failure> {
+/// Parses any JSON value, without the `ignored` fields of an object.
+///
+/// # Errors
+/// The body is not valid JSON.
+pub fn tree(body: &[u8], ignored: &[&str]) -> Result<Value, Failure> {
     let text = text::decode(body).map_err(|why| Failure::bad_request(format!("Body: {why}.")))?;
     let mut tree = from_json(&text).map_err(|why| Failure::bad_request(format!("Body: {why}.")))?;
     if let Some(fields) = tree.as_object_mut() {

@@ -1,5 +1,6 @@
 //! Per-resource statistics, Prometheus metrics and the output of the log.
 
+pub mod escape;
 pub mod fast;
 pub mod metrics;
 pub mod notices;

@@ -207,11 +207,15 @@ async fn a_harmless_edit_prints_no_warning() {
         "resource set chat --rate 8k/1s --concurrency 9k --price input=2",
         "template set models --budget total",
         "resource set team:acme --concurrency 1",
-        "resource delete tenant:acme team:acme model:big",
     ] {
         assert_eq!(assert_stderr(&cli(&node.client, command).await, 0, &[]), "", "{command}");
         assert!(failures(&node.client).await.iter().all(Option::is_none), "{command}");
     }
+    let deletion = cli(&node.client, "resource delete tenant:acme team:acme model:big").await;
+    let notes =
+        assert_stderr(&deletion, 0, &["override of tenant:acme", "model:big had no override"]);
+    assert_eq!(notes.lines().count(), 2, "{notes}");
+    assert!(failures(&node.client).await.iter().all(Option::is_none));
 }
 
 #[tokio::test]

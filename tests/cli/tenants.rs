@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{assert_exit, assert_stderr, cli};
+use super::{assert_exit, assert_stderr, cli, run_with_stdin};
 use crate::harness::Node;
 
 /// Starts a node on which each tenant may spend 100 a month.
@@ -62,4 +62,80 @@ async fn mistaken_names_and_amounts_get_one_piece_of_advice() {
     assert_eq!(assert_stderr(&in_millionths, 0, &[]).matches("500 means").count(), 1);
     let in_currency = cli(client, "template set tenants --spend 0.05/month").await;
     assert!(!assert_stderr(&in_currency, 0, &[]).contains("millionths"));
+}
+
+#[tokio::test]
+async fn delete_says_whether_it_kept_the_spend_and_override_only_always_keeps_it() {
+    let node = with_tenants().await;
+    let client = &node.client;
+    let spend = async |name: &str| {
+        let usage = client.get(&format!("/v1/resources/{name}/usage")).await;
+        usage.is(200).body["limits"]["spend_per_month"]["used"].clone()
+    };
+    let run = async |line: &str| assert_exit(&cli(client, line).await, 0);
+    run("resource create own --spend 100/month").await;
+    for name in ["tenant:acme", "own"] {
+        run(&format!("resource set-usage {name} spend_per_month=90M")).await;
+    }
+
+    let kept = ["removed the override of tenant:acme", "spend_per_month=90.00"];
+    // In the first round, the override and the template have the same version.
+    for changes in 0..2 {
+        run("resource set tenant:acme --spend 500/month").await;
+        if changes == 1 {
+            run("template set tenants --spend 95/month").await;
+        }
+        let safe = "resource delete --override-only tenant:acme";
+        assert_stderr(&cli(client, safe).await, 0, &kept);
+        assert_eq!(client.get("/v1/resources/tenant:acme").await.str("template"), "tenants");
+        assert_eq!(run(safe).await, "tenant:acme: unchanged\n");
+    }
+    run("resource delete --override-only own tenant:unused").await;
+    assert_stderr(&cli(client, "resource delete --override-only absent").await, 1, &["not found"]);
+    assert_eq!([spend("tenant:acme").await, spend("own").await], [90_000_000; 2]);
+
+    run("resource set tenant:acme --spend 500/month").await;
+    assert_stderr(&cli(client, "resource delete tenant:acme").await, 0, &kept);
+    let again = cli(client, "resource delete tenant:acme").await;
+    assert_stderr(&again, 0, &["usage was reset from spend_per_month=90.00"]);
+    assert_eq!(assert_exit(&again, 0), "tenant:acme: deleted\n");
+    assert_eq!(spend("tenant:acme").await, 0);
+    assert_stderr(
+        &cli(client, "resource delete own").await,
+        0,
+        &["spend_per_month=90.00 was deleted"],
+    );
+}
+
+#[tokio::test]
+async fn a_check_fails_for_a_change_or_for_an_override_that_no_file_defines() {
+    let node = with_tenants().await;
+    let client = &node.client;
+    let apply = async |flag: &str, cap: u64| {
+        let file = format!(
+            "templates: {{tenants: {{match: 'tenant:*', spend: {cap}/month}}}}\n\
+             resources: {{'tenant:big': {{spend: 900/month}}}}"
+        );
+        run_with_stdin(client, &["resource", "apply", flag, "-"], &file).await
+    };
+    assert_stderr(&apply("--check", 100).await, 1, &["would change: 1", "defines: 0"]);
+    // None of these departs from the file: the last is an override of another template.
+    for line in [
+        "resource set tenant:big --spend 900/month",
+        "resource pause tenant:instance",
+        "resource create unrelated --rate 1/s",
+        "template create pro --match tenant:pro:* --spend 5/month",
+        "resource set tenant:pro:x --spend 6/month",
+    ] {
+        assert_exit(&cli(client, line).await, 0);
+    }
+    assert_eq!(assert_stderr(&apply("--check", 100).await, 0, &[]), "");
+    assert_stderr(&apply("--check", 200).await, 1, &["would change: 1"]);
+
+    assert_exit(&cli(client, "resource set tenant:acme --spend 90000/month").await, 0);
+    let named = "template tenants has overrides that no file defines: tenant:acme\n";
+    assert_stderr(&apply("--dry-run", 100).await, 0, &[named]);
+    assert_stderr(&apply("--check", 100).await, 1, &[named, "would change: 0", "defines: 1"]);
+    assert_eq!(client.get("/v1/templates/tenants").await.u64("version"), 1);
+    assert!(client.get("/v1/resources/tenant:acme").await.is(200).body["template"].is_null());
 }

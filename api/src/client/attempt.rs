@@ -37,6 +37,8 @@ pub(super) struct Request<'a> {
     pub item: Option<Item>,
     /// Sends `If-None-Match: *`.
     pub create_only: bool,
+    /// Sends `If-Match` with this version.
+    pub version: Option<u64>,
 }
 
 /// The share of the remaining time that one attempt may use, leaving the rest for other nodes.
@@ -74,6 +76,7 @@ impl<'a> Request<'a> {
             is_queued: false,
             item: None,
             create_only: false,
+            version: None,
         })
     }
 
@@ -349,6 +352,9 @@ fn build(
         .header(header::IDEMPOTENCY_KEY, call.key);
     if call.create_only {
         request = request.header("if-none-match", "*");
+    }
+    if let Some(version) = call.version {
+        request = request.header("if-match", format!("\"{version}\""));
     }
     if let Some(body) = &call.body {
         request = request.header("content-type", "application/json").body(body.clone());

@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Map;
 
+use super::attempt::{Request, TimeShare};
 use super::{Client, ClientError, param};
 use crate::detail::ResourceDetail;
 use crate::error::ErrorCode;
@@ -128,6 +129,18 @@ impl Client {
     ) -> Result<List<T>, ClientError> {
         let cursor = param("cursor", cursor);
         self.get(&format!("/v1/resources?limit={limit}&instances=false{cursor}")).await
+    }
+
+    /// Deletes a resource. Fails with [`ErrorCode::VersionConflict`] if it has another version.
+    pub async fn delete_resource_version(
+        &self,
+        name: &str,
+        version: u64,
+    ) -> Result<(), ClientError> {
+        let (path, key) = (resource_path(name, ""), Self::new_key());
+        let request = Request::new(Method::DELETE, &path, &key, None::<&()>, TimeShare::Half)?;
+        let request = Request { version: Some(version), ..request };
+        self.retry(&request, self.new_retries(Duration::ZERO)).await?.read()
     }
 
     /// Deletes a resource.

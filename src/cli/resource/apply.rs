@@ -18,8 +18,9 @@ use super::inventory::Defined;
 use super::order::{self, Stage, Unapplied};
 use super::outcomes::{Failure, Outcome, Report};
 use super::regions::Regions;
-use super::{diff, files, wait};
+use super::{diff, drift, files, wait};
 use crate::cli::messages::rejection;
+use crate::cli::output::warn;
 use crate::cli::{REQUEST_TIMEOUT, Server, failed};
 use crate::exit::{Exit, Failed};
 use crate::http::preset_burst;
@@ -45,9 +46,13 @@ pub struct Apply {
     /// Same as the positional argument
     #[arg(short, long, value_name = "FILE|DIR|-")]
     file: Vec<PathBuf>,
-    /// Validate the files and show the changes without making them
+    /// Validate the files and show the changes without making them. Also name the overrides of their
+    /// templates that no file defines
     #[arg(long)]
     dry_run: bool,
+    /// Like --dry-run, and exit with 1 if anything would change, or if such an override exists
+    #[arg(long)]
+    check: bool,
     #[command(flatten)]
     server: Server,
 }
@@ -64,8 +69,9 @@ impl Apply {
         } else {
             self.server.client()?
         };
+        let dry_run = self.dry_run || self.check;
         let checker =
-            if self.dry_run { Some(Checker::fetch(&client).await.map_err(failed)?) } else { None };
+            if dry_run { Some(Checker::fetch(&client).await.map_err(failed)?) } else { None };
         let of_templates: Vec<_> = templates.values().map(|it| it.clone().into_parts().1).collect();
         let configs = || resources.values().chain(&of_templates);
         let fallback = Fallback::prepare(&client, configs()).await.map_err(failed)?;
@@ -73,7 +79,7 @@ impl Apply {
         let impact = Impact::with_templates(&client).await;
         let mut applier =
             Applier { client, checker, regions, impact, unapplied: Unapplied::default() };
-        let mut report = Report::new(total, self.dry_run);
+        let mut report = Report::new(total, dry_run);
         let patterns = templates.values().map(|template| &template.pattern);
         let listed = resources.keys().chain(patterns).cloned().collect();
 
@@ -81,12 +87,30 @@ impl Apply {
             applier.stage(&stage, fallback, &mut report).await?;
         }
         report.progress.clear();
+        let overrides = if dry_run {
+            drift::report(&applier.client, &applier.impact, &listed).await
+        } else {
+            Ok(0)
+        };
+        let overrides = overrides.map_err(|why| format!("could not look for overrides: {why}"));
+        if let Err(text) = &overrides {
+            warn(text);
+        }
         if applier.checker.is_some_and(|checker| checker.supports_budgets()) {
             applier.impact.report_with(listed).await;
         } else {
             applier.impact.report().await;
         }
-        report.finish()
+        let changes = report.finish()?;
+        let difference = match (changes, overrides) {
+            _ if !self.check => return Ok(Exit::Done),
+            (0, Ok(0)) => return Ok(Exit::Done),
+            (_, Err(_)) => "the check is incomplete".to_owned(),
+            (_, Ok(overrides)) => format!(
+                "the cluster differs from the files. Definitions that would change: {changes}. Overrides that no file defines: {overrides}"
+            ),
+        };
+        Err(Failed::new(Exit::Failed, difference))
     }
 }
 

@@ -75,6 +75,16 @@ impl Impact {
         Self { templates: Mutex::new(templates), ..Self::new(client) }
     }
 
+    /// Returns true if the templates have been listed.
+    pub fn has_templates(&self) -> bool {
+        self.templates.lock().is_some()
+    }
+
+    /// Returns the template with this `match`.
+    pub fn template(&self, key: &str) -> Option<Defined> {
+        self.templates.lock().as_ref()?.get(key).cloned()
+    }
+
     /// Returns the template that applies in the absence of the definition with this key.
     pub fn template_above(&self, key: &str) -> Option<Defined> {
         self.templates.lock().as_ref()?.above(key).cloned()
@@ -109,7 +119,7 @@ impl Impact {
     }
 
     /// Returns false if the list has failed, or may have been filtered for the API key.
-    async fn sees_all_templates(&self) -> bool {
+    pub async fn sees_all_templates(&self) -> bool {
         let is_full =
             |it: &KeyScope| it.action == KeyAction::Read && it.resources.iter().any(|it| it == "*");
         let reads_all = async || match self.client.own_key().await {
@@ -117,8 +127,7 @@ impl Impact {
             // The node requires no key.
             Err(error) => error.code() == Some(ErrorCode::NotFound),
         };
-        let is_listed = self.templates.lock().is_some();
-        is_listed && *self.reads_all.get_or_init(reads_all).await
+        self.has_templates() && *self.reads_all.get_or_init(reads_all).await
     }
 
     /// Records a node's response to a write. `key` is a resource's name or a template's `match`.

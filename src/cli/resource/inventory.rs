@@ -14,7 +14,7 @@ use crate::http::validate::{self, READ_ONLY};
 const PAGES_MAX: usize = 20;
 const TEMPLATES_PER_PAGE: u64 = 500;
 
-/// The reason why the budgets cannot be checked.
+/// The reason why the definitions cannot be checked.
 #[derive(Debug, thiserror::Error)]
 pub enum Unchecked {
     #[error(transparent)]
@@ -23,6 +23,8 @@ pub enum Unchecked {
     Unreachable(String),
     #[error("the resource list has more than {PAGES_MAX} pages")]
     TooMany,
+    #[error("the templates could not be listed")]
+    NoTemplates,
 }
 
 /// A valid resource or template.

@@ -8,6 +8,7 @@ mod create;
 pub mod definition;
 mod delete;
 pub mod diff;
+mod drift;
 pub mod fallback;
 mod files;
 mod get;

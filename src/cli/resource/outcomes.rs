@@ -32,6 +32,7 @@ pub enum Failure {
 pub struct Report {
     total: usize,
     left: usize,
+    changed: usize,
     dry_run: bool,
     pub progress: Progress,
     /// Standard output would overwrite the progress line.
@@ -45,6 +46,7 @@ impl Report {
         Self {
             total,
             left: total,
+            changed: 0,
             dry_run,
             progress,
             shares_terminal: stdout().is_terminal(),
@@ -67,6 +69,8 @@ impl Report {
             if self.shares_terminal || has_failed {
                 self.progress.clear();
             }
+            self.changed +=
+                usize::from(matches!(outcome, Ok(Outcome::Created(_) | Outcome::Changed(_))));
             match outcome {
                 Ok(Outcome::Unchanged) => print_changes(&name, "unchanged", &[]),
                 Ok(Outcome::Created(fields)) => {
@@ -94,7 +98,8 @@ impl Report {
         Failed::new(exit, format!("{text}; up to {left} of {total} resources were not applied"))
     }
 
-    pub fn finish(self) -> Result<Exit, Failed> {
-        self.failures.sum_up(self.total, "applied")
+    /// Returns the number of definitions that were created or changed, unless one has failed.
+    pub fn finish(self) -> Result<usize, Failed> {
+        self.failures.sum_up(self.total, "applied").map(|_| self.changed)
     }
 }
