@@ -24,6 +24,8 @@ pub enum Lease {
 }
 
 /// List a resource's held leases and its queue
+///
+/// BLOCKED BY names what a waiter waits for: a limit, a pause, or the requests ahead of it.
 #[derive(Debug, Args)]
 pub struct List {
     /// Resource name
@@ -188,7 +190,8 @@ const TITLES: [&str; 10] = [
     "METADATA",
 ];
 
-/// Formats one row per lease. Lanes, spend and budgets have a column only if a lease has any.
+/// Formats one row per lease. Lanes, spend, budgets and the causes of a wait have a column only if a
+/// lease has any.
 fn rows(leases: &[View]) -> String {
     let (mut titles, mut rows) = (TITLES.to_vec(), leases.iter().map(row).collect::<Vec<_>>());
     if leases.iter().any(|lease| lease.lane.is_some()) {
@@ -198,7 +201,11 @@ fn rows(leases: &[View]) -> String {
         }
     }
     let spend: Vec<_> = leases.iter().map(|lease| lease.spend.map(money::show)).collect();
-    for (title, cells) in [("SPEND", spend), ("BUDGETS", leases.iter().map(budgets).collect())] {
+    let causes =
+        leases.iter().map(|lease| Some(lease.blocked_by.join(",")).filter(|it| !it.is_empty()));
+    let budgets = leases.iter().map(budgets).collect();
+    for (title, cells) in [("SPEND", spend), ("BUDGETS", budgets), ("BLOCKED BY", causes.collect())]
+    {
         if cells.iter().any(Option::is_some) {
             titles.push(title);
             rows.iter_mut().zip(cells).for_each(|(row, value)| row.push(cell(value)));

@@ -304,3 +304,30 @@ async fn metrics_list_low_budgets_beside_exhausted_ones_and_other_templates() {
     assert_eq!(listed("tenant:low"), 49);
     assert!(listed("tenant:empty") >= 50 && listed("") <= 200);
 }
+
+#[tokio::test]
+async fn each_priority_has_its_own_waits() {
+    let node = InProcessNode::start().await;
+    let client = &node.client;
+    client.create("r", concurrency(1)).await;
+    let chat = client.granted("r", json!({"priority": 0})).await;
+    client.waiting("r", json!({"priority": 9})).await;
+    tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    client.release(&chat.id()).await;
+
+    let of = |text: &str, part: &str, priority: u8| {
+        let name = format!("ratequeue_priority_wait_seconds_{part}");
+        sample(text, &name, &[&format!("priority=\"{priority}\"")])
+    };
+    let text = eventually("both grants are counted", async || {
+        let text = client.get("/metrics").await.text;
+        (of(&text, "count", 9) == 1.0).then_some(text)
+    })
+    .await;
+    assert_eq!(
+        [of(&text, "count", 0), of(&text, "sum", 0), of(&text, "count", 5)],
+        [1.0, 0.0, 0.0]
+    );
+    assert!(of(&text, "sum", 9) >= 0.04, "{text}");
+    assert!(text.lines().filter(|line| line.starts_with("ratequeue_priority_wait")).count() <= 200);
+}

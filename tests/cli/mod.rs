@@ -24,6 +24,7 @@ mod top;
 mod unusable_budgets;
 mod usage;
 mod wait;
+mod waiters;
 
 use std::process::{Output, Stdio};
 

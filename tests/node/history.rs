@@ -59,9 +59,9 @@ async fn the_api_and_the_command_show_the_history_after_a_restart() {
         serde_json::from_slice(&stats(&["15m", "r", "--json"]).await.stdout).unwrap();
     let at_s = summary["r"]["peak_queue_at_ms"].as_u64().unwrap() / 1_000;
     assert!(at_s.abs_diff(UNIX_EPOCH.elapsed().unwrap().as_secs()) < 60, "{summary}");
-    let invalid = stats(&["2d"]).await;
+    let invalid = stats(&["31d"]).await;
     let message = String::from_utf8(invalid.stderr).unwrap();
-    assert!(!invalid.status.success() && message.contains("24h, 7d or 30d"), "{message}");
+    assert!(!invalid.status.success() && message.contains("1m to 30d"), "{message}");
 }
 
 #[tokio::test]

@@ -36,7 +36,7 @@ pub struct Stats {
     names: Vec<String>,
     #[command(flatten)]
     filter: resource::Filter,
-    /// Show the totals and peaks of a past range instead: 1m to 6h, 24h, 7d or 30d
+    /// Show the totals and peaks of a past range instead, from 1m to 30d. REJECTED includes TIMED OUT
     #[arg(long, value_name = "RANGE")]
     range: Option<String>,
     /// Print a JSON object keyed by resource name
@@ -169,6 +169,12 @@ fn notes_of(stats: &StatsDetail) -> impl Iterator<Item = String> {
     let recent = |n: u64, what: &str| (n > 0).then(|| format!("{what} in the last 10s: {n}"));
     [
         stats.paused.as_ref().map(|pause| format!("paused {}", resource::describe_pause(pause))),
+        stats
+            .head
+            .as_ref()
+            .filter(|head| !head.violated.is_empty())
+            .map(|head| format!("the first waiter is blocked by {}", head.violated.join(", "))),
+        recent(stats.recent.timed_out, "requests that timed out"),
         (stats.deferred > 0).then(|| format!("late grants that wait: {}", stats.deferred)),
         resource::describe_blocks(stats),
         (stats.throughput.fast_per_s > 0.0)

@@ -108,6 +108,9 @@ impl Sources<'_> {
         out.count(&table::ACQUIRES_SHED, &[], self.overload.shed.load(Relaxed));
         out.count(&table::EVENTS_MISSED, &[], self.stats.gaps());
         out.histogram(&table::ACQUIRE_WAIT, &[], &self.stats.waits(), MICROS);
+        for (priority, waits) in self.stats.priority_waits().enumerate() {
+            out.histogram(&table::PRIORITY_WAIT, &[&priority.to_string()], &waits, MICROS);
+        }
 
         let Some(cluster) = &self.cluster else { return out };
         self.stats.take_fast(self.fast, cluster.groups);

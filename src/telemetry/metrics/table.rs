@@ -42,6 +42,8 @@ table! {
         "Acquires by outcome: granted, refused (rejected without waiting), or timed_out, rejected or cancelled after waiting.";
     ACQUIRE_WAIT: Histogram "ratequeue_acquire_wait_seconds", "seconds", [],
         "Time that granted leases spent in the queue; 0 for an immediate grant.";
+    PRIORITY_WAIT: Histogram "ratequeue_priority_wait_seconds", "seconds", ["priority"],
+        "Time that granted leases spent in the queue, by their priority from 0 to 9.";
     LEASES_ENDED: Counter "ratequeue_leases_ended_total", "leases", ["resource", "outcome"],
         "Held leases by how they ended: released, expired, or lapsed (never delivered to the client).";
     REFUNDED: Counter "ratequeue_refunded_units_total", "units", ["resource", "limit"],

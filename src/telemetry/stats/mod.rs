@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use ratequeue_limiter::caps::PRIORITY_MAX;
 use ratequeue_limiter::{
     BlockEvent, Corrections, EndDetails, Event, EventKind, LeaseState, LimitUsage, NamePattern,
     ResourceName, ResourceSpec, WorkOutcome,
@@ -85,6 +86,8 @@ pub struct Stats {
     pinned: Pinned,
     /// The waits of granted leases over all resources.
     waits: AtomicHistogram,
+    /// The same, by priority.
+    priority_waits: Vec<AtomicHistogram>,
     /// The first second that has not been sampled.
     sampled: AtomicU64,
     /// Keeps the last sample of a shutdown apart from a periodic one.
@@ -120,6 +123,7 @@ impl Stats {
             activities: Mutex::default(),
             pinned,
             waits: AtomicHistogram::new(WAITS_US),
+            priority_waits: (0..=PRIORITY_MAX).map(|_| AtomicHistogram::new(WAITS_US)).collect(),
             sampled: AtomicU64::new(0),
             sampling: Mutex::default(),
             fell_behind: Notify::new(),
@@ -276,11 +280,14 @@ impl Stats {
         };
 
         match &event.kind {
-            EventKind::Granted { waited_us, path, .. } => {
+            EventKind::Granted { waited_us, path, priority, .. } => {
                 let add = |counts: &mut Counts| counts.add_grant(*path);
                 activities.count(&event.resource, second, is_counted, add);
                 if is_counted {
                     self.waits.record(*waited_us);
+                    if let Some(waits) = self.priority_waits.get(usize::from(*priority)) {
+                        waits.record(*waited_us);
+                    }
                 }
                 activities.waited(&event.resource, second, waited_us / 1000);
             }
@@ -418,6 +425,11 @@ impl Stats {
     /// Returns the wait histogram in microseconds.
     pub fn waits(&self) -> HistogramCounts {
         self.waits.counts()
+    }
+
+    /// Returns the wait histogram of each priority, from 0 on.
+    pub fn priority_waits(&self) -> impl Iterator<Item = HistogramCounts> {
+        self.priority_waits.iter().map(AtomicHistogram::counts)
     }
 }
 
