@@ -69,6 +69,19 @@ impl InvalidDocument {
         Self::new(line, format!("{message}{hint}"))
     }
 
+    /// Adds a likely cause to an error in YAML. A no-break space after a colon joins the key to its
+    /// value, and the error then appears on another line.
+    fn in_yaml(self, text: &str) -> Self {
+        let found = (1..).zip(text.lines()).find(|(_, line)| line.contains(":\u{a0}"));
+        match found.filter(|_| !self.message.contains("no-break")) {
+            Some((line, _)) => Self::new(
+                self.line,
+                format!("{}. Line {line} has a no-break space after a colon", self.message),
+            ),
+            None => self,
+        }
+    }
+
     /// Names the item that the error is about.
     pub fn about(self, subject: &str) -> Self {
         Self::new(self.line, format!("{subject}: {}", self.message))
@@ -105,10 +118,11 @@ impl<'a> Document<'a> {
         let mut roots = match format {
             Format::Toml => vec![tree::from_toml(text)?],
             Format::Json => vec![from_json(text)?],
-            Format::Yaml => tree::from_yaml(text)?,
+            Format::Yaml => tree::from_yaml(text).map_err(|error| error.in_yaml(text))?,
         };
         if roots.iter().any(|root| !root.is_object() && !root.is_array()) {
-            return Err(InvalidDocument::new(None, "expected keys with values, but found none"));
+            let error = InvalidDocument::new(None, "expected keys with values, but found none");
+            return Err(error.in_yaml(text));
         }
         for root in roots.iter_mut().filter_map(Value::as_object_mut) {
             root.retain(|key, _| !key.starts_with("x-"));
@@ -153,7 +167,11 @@ impl<'a> Document<'a> {
                 format!("document {}: {at}{message}", self.index + 1),
             );
         }
-        InvalidDocument::new(locate::line(self.text, self.format, path), format!("{at}{message}"))
+        let error = InvalidDocument::new(
+            locate::line(self.text, self.format, path),
+            format!("{at}{message}"),
+        );
+        if self.format == Format::Yaml { error.in_yaml(self.text) } else { error }
     }
 }
 

@@ -76,6 +76,8 @@ fn an_error_names_its_line_and_cause() {
         (Json, "{\"limits\":{\"a\":{},\n\"a\":{}}}", ["line 2", "JSON", "a is given twice"]),
         (Toml, "```toml\n[limits.a]", ["line 1", "TOML", "code fence"]),
         (Toml, "[limits.a]\nquota\u{a0}= 1", ["line 2", "TOML", "no-break"]),
+        (Yaml, "limits:\n  a:\n    quota:\u{a0}1\n", ["limits.a", "Line 3", "no-break"]),
+        (Yaml, "limits:\n  a:\u{a0}\n    quota: 1\n", ["YAML", "Line 2", "no-break"]),
         (Json, "{\n// note\n}", ["line 2", "JSON", "Comments"]),
         (Json, "{\"limits\":\n{\"a\":null}}", ["line 2", "limits.a", "null"]),
         (Yaml, "limits:\n  a:\n    quota: 90,00\n", ["line 3", "a.quota", "whole number"]),

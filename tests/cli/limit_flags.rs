@@ -12,6 +12,8 @@ async fn set_gives_the_definition_that_create_would() {
         ("--rate 2/1s", "--concurrency 2", "--concurrency 3 --load-rate 9k/1s --max-wait 5m"),
         ("--rate 2/1s", "", "--burst 7"),
         ("", "--rate 2/1s", "--rate 3/1s --burst 7"),
+        ("--load-rate 50/1s", "", "--burst 1000"),
+        ("--concurrency 2", "", "--load-rate 50/1s --burst 1000"),
         ("--time-zone Asia/Tokyo", "--calendar 5/day", "--calendar 9/day --calendar 99/month"),
         ("--calendar 5/day", "", "--spend 9/month --time-zone Asia/Tokyo"),
         ("--preset openai --tpm 9k", "--rpm 500", "--rpm 1000"),
@@ -50,6 +52,10 @@ async fn a_change_that_misses_its_limit_gets_advice() {
         ("placement=global", 1, "new name"),
         ("--concurrency 3", 0, "set slots.quota"),
         ("--rate 2/1m", 0, "queue.max_wait=65s"),
+        ("rate.window=1h rate.cost=load", 0, "queue.max_wait=3900s"),
+        ("--rate 2/1h", 0, "rate.cost=load"),
+        ("--fail-fast", 2, "queue.fail_fast=true"),
+        ("--usage-days 5", 2, "usage_days=N"),
         ("prices.input=3", 0, "--price"),
     ] {
         assert_stderr(
@@ -66,4 +72,14 @@ async fn region_is_an_alias_of_placement() {
     assert_exit(&cli(&node.client, "resource create far --rate 1/1s --region global").await, 0);
     let listed = assert_exit(&cli(&node.client, "resource list --region global").await, 0);
     assert!(listed.contains("far") && !listed.contains("slots"), "{listed}");
+    let unknown = cli(&node.client, "resource list --region mars").await;
+    assert_stderr(&unknown, 0, &["there is no placement mars", "global, local"]);
+}
+
+#[tokio::test]
+async fn a_large_burst_explains_what_remains() {
+    let node = node_with_one_slot().await;
+    assert_exit(&cli(&node.client, "resource set r --rate 30/1d --burst 40").await, 0);
+    let table = assert_exit(&cli(&node.client, "resource set-usage r rate=30").await, 0);
+    assert!(table.contains("rate has yet to refill 30 of its burst of 40"), "{table}");
 }

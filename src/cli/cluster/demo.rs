@@ -70,7 +70,9 @@ impl Demo {
     /// Replaces this process with `dev --demo`, which has the keys and TLS that other machines need.
     fn exec_single_node(&self) -> Failed {
         let http = self.http.to_string();
-        warn(&format!("{http} is not a loopback address, so the demo has one node and no regions"));
+        warn(&format!(
+            "{http} is not a loopback address, so the demo has one node and no regions. This runs `ratequeue dev --demo --http {http}`, which takes any flags that are suggested below"
+        ));
         let error = match std::env::current_exe() {
             Ok(binary) => Command::new(binary).args(["dev", "--demo", "--http", &http]).exec(),
             Err(error) => error,

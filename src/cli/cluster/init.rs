@@ -26,6 +26,10 @@ use crate::exit::{Exit, Failed};
 use crate::node::restored::first_number;
 use crate::server::auth::administrator_key;
 
+/// The end of the error for a bootstrap that takes too long.
+pub const CONTINUES: &str =
+    "The bootstrap continues in the background: check `ratequeue cluster status`";
+
 /// Time allowed for electing leaders.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Further time allowed, in round trips between regions.
@@ -403,8 +407,7 @@ async fn wait_ready(
             let progress =
                 views.flat_map(|view| &view.changes).find_map(|change| change.progress.clone());
             let text = format!(
-                "nodes {waiting:?} have no leader yet, or cannot reach all regions{}. The \
-                 bootstrap continues in the background: check `ratequeue cluster status`",
+                "nodes {waiting:?} have no leader yet, or cannot reach all regions{}. {CONTINUES}",
                 progress.map(|progress| format!(": {progress}")).unwrap_or_default()
             );
             return Err(Failed::new(Exit::Failed, text));

@@ -13,6 +13,7 @@ use futures::stream::FuturesUnordered;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
+use super::init::CONTINUES;
 use super::{ClusterArgs, Nodes, POLL_INTERVAL, init};
 use crate::cli::connection::Access;
 use crate::cli::output::print;
@@ -80,7 +81,10 @@ impl Up {
 
         let running = async {
             self.wait_started(&nodes).await?;
-            let formed = init(&nodes, file, BOOTSTRAP_TIMEOUT).await;
+            let formed = init(&nodes, file, BOOTSTRAP_TIMEOUT).await.map_err(|failed| {
+                let stopped = "The nodes are stopped: try again when the machine is less busy";
+                Failed::new(failed.exit, failed.text.replace(CONTINUES, stopped))
+            });
             let formed =
                 formed.map_err(|failed| if had_data { self.reused(failed) } else { failed });
             formed?.report(&self.file.access).await?;

@@ -59,8 +59,9 @@ pub struct Definition {
     /// Maximum total load in any window, such as 90k/1m; adds a limit named `load_rate`
     #[arg(long, group = "limits", value_parser = parse_load_rate, value_name = "N/TIME")]
     load_rate: Option<LimitConfig>,
-    /// Make --rate a token bucket, which refills steadily and holds up to N requests
-    #[arg(long, requires = "rate", value_parser = quota, value_name = "N")]
+    /// Make --rate a token bucket, which refills steadily and holds up to N requests. Without --rate,
+    /// it applies to --load-rate
+    #[arg(long, value_parser = quota, value_name = "N")]
     burst: Option<u64>,
     /// Maximum requests per calendar period, such as 1000/day; adds a limit named `per_day`
     /// (repeatable)
@@ -325,10 +326,11 @@ impl Definition {
 
         let mut config = preset.unwrap_or_default();
         let concurrency = self.concurrency.map(|n| LimitConfig::new(Kind::Concurrency, n));
-        let (mut rate, load_rate) = (self.rate.clone(), self.load_rate.clone());
+        let (mut rate, mut load_rate) = (self.rate.clone(), self.load_rate.clone());
         if self.burst.is_some() {
-            let rate =
-                rate.as_mut().ok_or_else(|| Failed::new(Exit::Usage, "burst needs a rate"))?;
+            let rate = rate.as_mut().or(load_rate.as_mut()).ok_or_else(|| {
+                Failed::new(Exit::Usage, "burst needs a rate: add --rate or --load-rate")
+            })?;
             (rate.algorithm, rate.burst) = (Some(RateAlgorithm::TokenBucket), self.burst);
         }
         for (name, limit) in

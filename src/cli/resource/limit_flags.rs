@@ -42,7 +42,8 @@ pub struct LimitFlags {
     /// Maximum requests in any window, such as 100/1m; adds or changes the limit `rate`
     #[arg(long, value_parser = parse_rate, value_name = "N/TIME")]
     rate: Option<LimitConfig>,
-    /// Make the limit `rate` a token bucket that holds up to N requests
+    /// Make the limit `rate` a token bucket that holds up to N requests. Without that limit, it
+    /// applies to `load_rate`
     #[arg(long, value_parser = quota, value_name = "N")]
     burst: Option<u64>,
     /// Maximum total load in any window, such as 90k/1m; adds or changes the limit `load_rate`
@@ -104,11 +105,21 @@ impl LimitFlags {
             }
             *change = serde_json::from_value(fields).map_err(usage_error)?;
         }
-        let new_windows = self.limits().filter_map(|(name, limit)| {
-            let old = resource.limits.get(name);
-            let is_bucket = old.is_some_and(|it| it.burst.is_some())
-                || (name == "rate" && self.burst.is_some());
-            limit.window_ms.filter(|ms| !is_bucket && old.and_then(|it| it.window_ms) != Some(*ms))
+        self.move_burst(update, resource);
+        if self.rate.is_some()
+            && let Some(cost) = resource.limits.get("rate").and_then(|it| it.cost.as_deref())
+            && cost != "one"
+        {
+            warn(&format!(
+                "the limit rate counted {cost}, and --rate makes it count requests. To undo that, set rate.cost={cost}"
+            ));
+        }
+        let new_windows = wait::LIMITS.into_iter().filter_map(|name| {
+            let (old, change) = (resource.limits.get(name), update.limits.get(name)?.as_ref()?);
+            let is_bucket = old.is_some_and(|it| it.burst.is_some()) || change.burst.is_some();
+            change
+                .window_ms?
+                .filter(|ms| !is_bucket && old.and_then(|it| it.window_ms) != Some(*ms))
         });
         if let Some(window_ms) = new_windows.max().filter(|_| update.queue.is_none()) {
             wait::advise_change(resource, window_ms);
@@ -125,6 +136,23 @@ impl LimitFlags {
             }
         }
         self.time_zone.as_ref().map_or(Ok(()), |zone| set_time_zone(zone, update, resource))
+    }
+
+    /// Applies `--burst` to `load_rate`, if there is no `rate`.
+    fn move_burst(&self, update: &mut ResourceUpdate, resource: &ResourceDetail) {
+        let has = |name: &str| {
+            let change = update.limits.get(name).and_then(Option::as_ref);
+            resource.limits.contains_key(name) || change.is_some_and(|it| it.kind.is_some())
+        };
+        if self.burst.is_some()
+            && !has("rate")
+            && has("load_rate")
+            && let Some(Some(bucket)) = update.limits.remove("rate")
+            && let Some(change) =
+                update.limits.entry("load_rate".to_owned()).or_insert(Some(Default::default()))
+        {
+            (change.algorithm, change.burst) = (bucket.algorithm, bucket.burst);
+        }
     }
 
     /// Builds a preset's limit. A resource does not record its preset, and their limits differ.

@@ -10,8 +10,9 @@ use super::describe_pause;
 use super::view::{LIMIT_TITLES, limit_cells};
 use crate::cli::completions::template_names;
 use crate::cli::names::prefix_of;
-use crate::cli::output::{cell, json, notes, print, table};
+use crate::cli::output::{cell, json, notes, print, table, warn};
 use crate::cli::{Server, failed, resource_name};
+use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
 
 const PAGE_ITEMS: u64 = 500;
@@ -50,8 +51,16 @@ impl Filter {
 
 impl List {
     pub async fn run(self) -> Result<Exit, Failed> {
-        let (mut views, missing) = all(&self.server.client()?, &self.filter, usize::MAX).await?;
+        let client = self.server.client()?;
+        let (mut views, missing) = all(&client, &self.filter, usize::MAX).await?;
         views.retain(|view| self.placement.as_ref().is_none_or(|wanted| view.placement == *wanted));
+        if let Some(wanted) = self.placement.filter(|wanted| views.is_empty() && wanted != GLOBAL)
+            && let Ok(cluster) = client.cluster().await
+            && !cluster.regions.contains_key(&wanted)
+        {
+            let regions = cluster.regions.into_keys().collect::<Vec<_>>().join(", ");
+            warn(&format!("there is no placement {wanted}: the cluster has {GLOBAL}, {regions}"));
+        }
         print(&if self.json { json(&views) } else { rows(&views) });
         missing.map_or(Ok(Exit::Done), Err)
     }

@@ -39,11 +39,16 @@ pub fn describe(limit: &str, pace: Option<u64>, cause: Option<&str>) -> String {
     printable(&format!("{limit} at {pace} ({cause})"))
 }
 
-/// Explains a token bucket whose REMAINING is far from its quota because of a small burst.
+/// Explains a token bucket whose REMAINING is far from its quota because of its burst.
 fn burst_note((name, limit): (&String, &LimitStatsDetail)) -> Option<String> {
     let is_small = limit.capacity < limit.pace.unwrap_or(limit.quota) && !limit.open;
     let burst = units(limit.capacity, limit.counts_spend);
-    is_small.then(|| format!("{name} grants at most its burst of {burst} at once"))
+    if is_small {
+        return Some(format!("{name} grants at most its burst of {burst} at once"));
+    }
+    let has_older_usage = limit.capacity > limit.quota && limit.used > limit.quota_use().0;
+    let used = units(limit.used, limit.counts_spend);
+    has_older_usage.then(|| format!("{name} has yet to refill {used} of its burst of {burst}"))
 }
 
 /// Explains below a table why REMAINING is not QUOTA less USED.

@@ -51,7 +51,7 @@ pub struct Settings {
     /// KEY may also be usage_days, regional_copies, prices.KEY, budgets or shadow_budgets. The last two
     /// take the whole list, separated by commas. Money is in millionths here, unlike in --price and
     /// --spend.
-    #[arg(required_unless_present_any = ["limit_flags", "max_wait", "grants", "price", "spend", "budget", "shadow_budget", "regional_copies"], value_parser = parse_setting, value_name = "KEY=VALUE")]
+    #[arg(required_unless_present_any = ["limit_flags", "max_wait", "grants", "price", "spend", "budget", "shadow_budget", "regional_copies", "create_only"], value_parser = parse_setting, value_name = "KEY=VALUE")]
     settings: Vec<Setting>,
     #[command(flatten)]
     limits: LimitFlags,
@@ -78,6 +78,9 @@ pub struct Settings {
     /// Let the resources of every region use this global budget; the same as regional_copies=true
     #[arg(long)]
     regional_copies: bool,
+    /// Flags of `create` that have only the form KEY=VALUE here
+    #[arg(long = "lane", aliases = ["usage-days", "fail-fast", "adaptive"], num_args = 0..=1, default_missing_value = "", action = clap::ArgAction::Append, hide = true)]
+    create_only: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -171,6 +174,11 @@ fn lane_path(key: &str) -> Vec<String> {
 impl Settings {
     /// Builds the merge patch.
     pub fn update(&self) -> Result<ResourceUpdate, Failed> {
+        if !self.create_only.is_empty() {
+            let text = "instead of --lane, --usage-days, --fail-fast and --adaptive, `set` takes \
+                lanes.LANE.FIELD=N, usage_days=N, queue.fail_fast=true and feedback.adaptive=true";
+            return Err(Failed::new(Exit::Usage, text));
+        }
         let mut patch = Map::new();
         patch.extend(self.grants.map(|mode| ("grants".to_owned(), json!(Grants::from(mode)))));
         patch.extend(self.regional_copies.then(|| ("regional_copies".to_owned(), json!(true))));

@@ -9,7 +9,7 @@ use ratequeue_limiter::caps::DURATION_MS_MAX;
 use crate::cli::output::warn;
 
 /// The limits that the two flags add.
-const LIMITS: [&str; 2] = ["rate", "load_rate"];
+pub const LIMITS: [&str; 2] = ["rate", "load_rate"];
 
 /// The windows of those limits, unless the definition has chosen its wait.
 fn windows_ms(config: &ResourceConfig) -> impl Iterator<Item = u64> {

@@ -51,11 +51,11 @@ pub struct Usage {
     /// Show only the resources of this region, or of `global`
     #[arg(long, alias = "region", value_name = "REGION")]
     placement: Option<String>,
-    /// First day [default: the start of the current month, or of an earlier one in --to]
-    #[arg(long, value_name = "YYYY-MM-DD")]
+    /// First day, or month [default: the start of the current month, or of an earlier one in --to]
+    #[arg(long, value_name = "YYYY-MM[-DD]")]
     from: Option<String>,
-    /// Last day, inclusive [default: the end of the current month, or of a later one in --from]
-    #[arg(long, value_name = "YYYY-MM-DD")]
+    /// Last day or month, inclusive [default: the end of the current month, or of a later one in --from]
+    #[arg(long, value_name = "YYYY-MM[-DD]")]
     to: Option<String>,
     /// Sum and sort by these columns, separated by commas
     #[arg(long, value_enum, value_delimiter = ',', value_name = "COLUMNS")]
@@ -84,7 +84,9 @@ impl Usage {
         let client = self.server.client()?;
         let mut filter = UsageFilter::default();
         filter.prefix = self.prefix.as_deref().and_then(prefix_of);
-        (filter.lane, filter.from, filter.to) = (self.lane, self.from, self.to);
+        filter.lane = self.lane;
+        filter.from = self.from.map(|text| days_of(&text).map_or(text, |(first, _)| first));
+        filter.to = self.to.map(|text| days_of(&text).map_or(text, |(_, last)| last));
         filter.placement = self.placement;
         filter.period = (!self.by.contains(&Column::Day)).then(|| "auto".to_owned());
 
@@ -126,6 +128,13 @@ impl Usage {
     }
 }
 
+/// Returns the first and the last day of a month such as `2027-01`.
+fn days_of(text: &str) -> Option<(String, String)> {
+    let (year, month) = text.split_once('-')?;
+    let days = time::Month::try_from(month.parse::<u8>().ok()?).ok()?.length(year.parse().ok()?);
+    Some((format!("{text}-01"), format!("{text}-{days}")))
+}
+
 /// Describes the budgets with regional copies that templates have for a lane, if the key may read
 /// them.
 async fn worldwide_budgets(client: &Client, lane: &str) -> String {
@@ -154,4 +163,15 @@ fn failed_or_too_old(error: ClientError) -> Failed {
         return failed(error);
     }
     Failed::new(Exit::Refused, "this server has no daily usage: it needs version 0.3")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_month_stands_for_all_its_days() {
+        assert_eq!(days_of("2028-02"), Some(("2028-02-01".to_owned(), "2028-02-29".to_owned())));
+        assert_eq!(["2028-02-03", "2028-13", "2028"].map(days_of), [None, None, None]);
+    }
 }
