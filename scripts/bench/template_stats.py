@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 
 import clusters
 import servers
-from launcher import end_on_signals
+from launcher import end_on_signals, eventually
 from usage_rows import BATCH, CONNECTIONS, send
 
 CAP = 100_000_000
@@ -104,6 +104,10 @@ def measure(url: str, tenants: int, rounds: int) -> None:
         sys.exit("polling more than doubled the p99")
 
 
+def leader_url(cluster: clusters.BenchCluster) -> str:
+    return str(eventually("the region has a leader", lambda: cluster.leader()[1]))
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", type=Path, default=servers.ROOT / "target/release/ratequeue")
@@ -113,9 +117,9 @@ def main() -> None:
     args = parser.parse_args()
     end_on_signals()
     with clusters.cluster(args.binary.resolve()) as cluster:
-        fill(str(cluster.leader()[1]), args.tenants)
+        fill(leader_url(cluster), args.tenants)
         time.sleep(args.settle)
-        measure(str(cluster.leader()[1]), args.tenants, args.rounds)
+        measure(leader_url(cluster), args.tenants, args.rounds)
 
 
 if __name__ == "__main__":
