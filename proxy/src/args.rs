@@ -9,7 +9,7 @@ use ratequeue_input::duration::{InvalidDuration, parse_ms};
 
 use crate::origin;
 use crate::provider::Provider;
-use crate::resources::MODEL;
+use crate::resources::fill;
 
 const DURATION_MS_MAX: u64 = 31 * 24 * 3_600_000;
 
@@ -20,7 +20,7 @@ pub struct Args {
     /// Base URL to forward to, such as `https://api.openai.com`
     #[arg(long, value_name = "URL", env = "RATEQUEUE_PROXY_UPSTREAM", hide_env_values = true)]
     pub(crate) upstream: String,
-    /// Resource to acquire for each request; `{model}` is filled from the request
+    /// Resource to acquire for each request; `{model}` and `{lane}` are filled from the request
     #[arg(long, value_name = "NAME", env = "RATEQUEUE_PROXY_RESOURCE", value_parser = template)]
     pub(crate) resource: String,
     /// Address to listen on; the proxy does not authenticate its clients
@@ -83,9 +83,9 @@ pub(crate) enum OnUnavailable {
 }
 
 fn template(text: &str) -> Result<String, &'static str> {
-    name::is_resource(&text.replace(MODEL, "model"))
-        .then(|| text.to_owned())
-        .ok_or("expected 1 to 256 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ], and optionally {model}")
+    name::is_resource(&fill(text, Some("lane"), "model")).then(|| text.to_owned()).ok_or(
+        "expected 1 to 256 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ], and optionally {model} and {lane}",
+    )
 }
 
 fn lane(text: &str) -> Result<String, &'static str> {

@@ -21,7 +21,7 @@ use crate::provider::attempt::Attempt;
 use crate::provider::request::{self, Endpoint, decoded_path};
 use crate::provider::{Provider, bedrock, header, is_read, needs_dimensions};
 use crate::rejection::Rejection;
-use crate::resources::MODEL;
+use crate::resources::{MODEL, fill};
 use crate::state::Proxy;
 use crate::{origin, stream_usage};
 
@@ -106,7 +106,7 @@ async fn forward(
     let mut is_metered = request.endpoint != Endpoint::Unmetered;
 
     let (mut exchange, mut may_have_expired) = (Exchange::new(proxy), false);
-    if let Some(name) = resource_name(proxy, &head, &request)? {
+    if let Some(name) = resource_name(proxy, &head, &request, options.place.lane.as_deref())? {
         if proxy.args.stream_usage
             && request.endpoint == Endpoint::Generate
             && url.path().ends_with(stream_usage::PATH)
@@ -207,12 +207,17 @@ fn resource_name(
     proxy: &Proxy,
     head: &Parts,
     request: &request::Request,
+    lane: Option<&str>,
 ) -> Result<Option<String>, Rejection> {
     let template = &proxy.args.resource;
     if !template.contains(MODEL) {
-        return Ok(Some(template.clone()));
+        let name = fill(template, lane, "");
+        if !name::is_resource(&name) {
+            return Err(Rejection::bad_request("the lane does not form a valid resource name"));
+        }
+        return Ok(Some(name));
     }
-    match request.model.as_ref().map(|model| template.replace(MODEL, model)) {
+    match request.model.as_ref().map(|model| fill(template, lane, model)) {
         Some(name) if name::is_resource(&name) => return Ok(Some(name)),
         Some(_) if !request.is_model_optional => {
             return Err(Rejection::bad_request("the model does not form a valid resource name"));

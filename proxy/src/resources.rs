@@ -15,9 +15,10 @@ use crate::provider::estimate::Estimates;
 use crate::provider::limits::{Definition, Limit, Limits};
 use crate::provider::request::{Request, Tokens};
 
-/// The placeholder in a resource name.
+/// The placeholders in a resource name.
 pub const MODEL: &str = "{model}";
-/// Clients choose the model, so the number of names needs a bound.
+const LANE: &str = "{lane}";
+/// Clients choose the model and the lane, so the number of names needs a bound.
 const RESOURCES_MAX: usize = 1_024;
 const FRESH: Duration = Duration::from_secs(60);
 /// Time for one read of the limits, and until a failed read is repeated.
@@ -30,25 +31,35 @@ pub struct Place {
     pub lane: Option<String>,
 }
 
+/// Fills the placeholders of a resource name. `lane` is already encoded, and so has no braces. The
+/// model comes last, so that it cannot add a placeholder.
+pub fn fill(template: &str, lane: Option<&str>, model: &str) -> String {
+    template.replace(LANE, lane.unwrap_or("default")).replace(MODEL, model)
+}
+
+/// The resources by name, each with the time of its last request.
 #[derive(Debug, Default)]
-pub struct Resources(Mutex<HashMap<String, Arc<Resource>>>);
+pub struct Resources(Mutex<HashMap<String, (Arc<Resource>, Instant)>>);
 
 impl Resources {
     pub fn get(&self, name: &str) -> Arc<Resource> {
-        let mut resources = self.0.lock();
-        if let Some(resource) = resources.get(name) {
+        let (mut resources, now) = (self.0.lock(), Instant::now());
+        if let Some((resource, used_at)) = resources.get_mut(name) {
+            *used_at = now;
             return Arc::clone(resource);
         }
         if resources.len() >= RESOURCES_MAX {
-            // Evicts an idle entry, preferably one whose resource was never found.
-            let idle = resources.values().filter(|each| Arc::strong_count(each) == 1);
-            let victim = idle.min_by_key(|each| !each.definition().limits.is_empty());
-            if let Some(victim) = victim.map(|each| each.name.clone()) {
+            // Evicts an idle entry: one whose resource was never found, or else the least recently
+            // used, so that many occasional tenants do not displace a busy one.
+            let idle = resources.values().filter(|(each, _)| Arc::strong_count(each) == 1);
+            let victim =
+                idle.min_by_key(|(each, at)| (!each.definition.lock().limits.is_empty(), *at));
+            if let Some(victim) = victim.map(|(each, _)| each.name.clone()) {
                 resources.remove(&victim);
             }
         }
         let resource = Arc::new(Resource { name: name.to_owned(), ..Resource::default() });
-        resources.insert(name.to_owned(), Arc::clone(&resource));
+        resources.insert(name.to_owned(), (Arc::clone(&resource), now));
         resource
     }
 }
@@ -180,5 +191,39 @@ impl Resource {
             warned.push(problem);
             tracing::warn!(resource = self.name, "{problem}: {cause}");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ratequeue_api::name;
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn placeholders_match_the_shared_cases() {
+        let cases: Value =
+            serde_json::from_str(include_str!("../../sdk/conformance/names.json")).unwrap();
+        for case in cases["placeholders"].as_array().unwrap() {
+            let id = |id: &Value| id.as_str().map_or_else(|| id.to_string(), name::part);
+            let (lane, model) = (case.get("lane").map(id), case["model"].as_str().unwrap_or(""));
+            let filled = fill(case["template"].as_str().unwrap(), lane.as_deref(), model);
+            let valid = name::is_resource(&filled).then_some(filled.as_str());
+            assert_eq!(valid, case["name"].as_str(), "{case}");
+        }
+    }
+
+    #[test]
+    fn many_tenants_do_not_displace_a_busy_one() {
+        let resources = Resources::default();
+        let busy: Vec<_> = (0..RESOURCES_MAX / 4).map(|n| format!("busy/{n}")).collect();
+        let first: Vec<_> = busy.iter().map(|name| Arc::downgrade(&resources.get(name))).collect();
+        for (tenant, name) in (0..2 * RESOURCES_MAX).zip(busy.iter().cycle()) {
+            resources.get(&format!("rare/{tenant}"));
+            resources.get(name);
+        }
+        assert_eq!(resources.0.lock().len(), RESOURCES_MAX);
+        assert!(first.iter().all(|resource| resource.upgrade().is_some()));
     }
 }

@@ -7,7 +7,9 @@
 #   check.sh timed   the tests marked timed; needs an otherwise idle machine
 #   check.sh release the long tests that CI leaves out; also needs an idle machine
 #   check.sh order reverse|SEED  the quick tests in one process, in reverse or shuffled by a number
-#   check.sh frameworks    install() with the real frameworks, which it installs into .venv-frameworks
+#   check.sh frameworks    install() with the real frameworks, which it installs into .venv-frameworks, and then routes;
+#                          also needs Node.js
+#   check.sh routes        the newest SDKs have no route with a model that providers.json lacks
 #   check.sh differential  programs with and without install(), on the oldest and newest libraries and with OpenTelemetry
 #
 # Further arguments go to pytest. Needs CPython 3.11 or newer with venv, and PyPI when .venv is out of date.
@@ -69,7 +71,16 @@ framework_tests() {
   local uv=(.venv/bin/uv --quiet)
   "${uv[@]}" venv --allow-existing --python .venv/bin/python .venv-frameworks
   "${uv[@]}" pip install --python .venv-frameworks -r tests/frameworks/requirements.txt -e .
+  ../typescript/check.sh build
   .venv-frameworks/bin/python -m pytest -p no:cacheprovider tests/frameworks "$@"
+}
+
+# The SDKs are not pinned, so that a new route of a provider fails this test.
+route_tests() {
+  local uv=(.venv/bin/uv --quiet)
+  "${uv[@]}" venv --allow-existing --python .venv/bin/python .venv-routes
+  "${uv[@]}" pip install --python .venv-routes --upgrade anthropic google-genai openai pytest -e .
+  .venv-routes/bin/python -m pytest -p no:cacheprovider --noconftest tests/routes "$@"
 }
 
 differential_tests() {
@@ -84,7 +95,7 @@ differential_tests() {
 }
 
 usage() {
-  echo "usage: check.sh [lint | test | slow | timed | release | order reverse|SEED | frameworks | differential] [pytest arguments]" >&2
+  echo "usage: check.sh [lint | test | slow | timed | release | order reverse|SEED | frameworks | routes | differential] [pytest arguments]" >&2
   exit 2
 }
 
@@ -97,7 +108,8 @@ case $stage in
   timed) copy_server; ./install.sh; timed_tests "$@" ;;
   release) copy_server; ./install.sh; release_tests "$@" ;;
   order) [[ ${1:-} =~ ^(reverse|[0-9]+)$ ]] || usage; copy_server; ./install.sh; reordered_tests "$@" ;;
-  frameworks) copy_server; ./install.sh; framework_tests "$@" ;;
+  frameworks) copy_server; ./install.sh; framework_tests "$@"; [ $# -gt 0 ] || route_tests ;;
+  routes) ./install.sh; route_tests "$@" ;;
   differential) copy_server; ./install.sh; differential_tests "$@" ;;
   all) copy_server; ./install.sh; lint; quick_tests; slow_tests; timed_tests; release_tests ;;
   *) usage ;;

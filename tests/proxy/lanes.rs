@@ -2,7 +2,10 @@
 
 use serde_json::json;
 
-use super::setup::{RESOURCE, Setup, USAGE, assert_rejected, send};
+use super::setup::{
+    ProxyProcess, RESOURCE, Setup, USAGE, Upstream, assert_rejected, send, wait_for_stat,
+};
+use crate::harness::Node;
 
 #[tokio::test]
 async fn the_header_overrides_the_flag_and_each_lane_has_its_ceiling() {
@@ -61,4 +64,36 @@ async fn the_header_names_the_same_lane_in_any_percent_encoding() {
     for lane in ["auth0%7C1", "auth0%7c1", "auth0|1", "%61uth0%7C1"] {
         assert_rejected(in_lane(lane), 429, "limit-exceeded", false).await;
     }
+}
+
+#[tokio::test]
+async fn a_lane_in_the_resource_name_gives_each_tenant_its_own_pause() {
+    let (node, upstream) = (Node::start().await, Upstream::start().await);
+    let limits = json!({"slots": {"kind": "concurrency", "quota": 1}});
+    node.client.put("/v1/templates/own", json!({"match": "own:*", "limits": limits})).await.is(201);
+
+    for (template, suffix) in [("own:{lane}", ""), ("own:{lane}:{model}", ":m")] {
+        let flags = ["--wait", "0"];
+        let proxy = ProxyProcess::start(&node.url(), &upstream.url, template, &flags).await;
+        let in_lane = |lane: &str| proxy.chat().header("RateQueue-Lane", lane);
+        // Each tenant's request passes, although the tenants before it are paused.
+        for (lane, in_path) in [("a", "a"), ("auth0|1", "auth0%257C1"), ("", "default")] {
+            let (resource, response) = (format!("own:{in_path}{suffix}"), send(in_lane(lane)));
+            let (_, peer) = upstream.next().await;
+            wait_for_stat(&node.client, &resource, "/held", 1).await;
+            peer.respond(429, "retry-after: 60\r\n", "{}").await;
+            response.await.unwrap().text().await.unwrap();
+            wait_for_stat(&node.client, &resource, "/held", 0).await;
+            assert_rejected(in_lane(lane), 429, "paused", false).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lane_that_forms_no_resource_name_is_rejected() {
+    let (node, upstream) = (Node::start().await, Upstream::start().await);
+    let proxy = ProxyProcess::start(&node.url(), &upstream.url, "{lane}", &[]).await;
+    let request = proxy.chat().header("RateQueue-Lane", "..");
+    let error = assert_rejected(request, 400, "bad-request", false).await;
+    assert!(error.to_string().contains("the lane"), "{error}");
 }

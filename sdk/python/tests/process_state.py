@@ -48,6 +48,7 @@ def _stop_background_requests() -> None:
         threads = _background_threads()
         OUTBOX.entries.clear()
         OUTBOX.due.clear()
+        OUTBOX.unbilled.clear()
         return not threads
 
     with pytest.MonkeyPatch.context() as patch:

@@ -37,12 +37,13 @@ import type {
   Target,
   TryAcquireOptions,
 } from "./types.js";
-import { checkLane, checkOnUnavailable, checkOptions, invalid } from "./validate.js";
+import { checkDuration, checkLane, checkOnUnavailable, checkOptions, invalid } from "./validate.js";
 import { IS_WORKERD } from "./workerd.js";
 
 const TRY_PATIENCE_MS = 1000;
 /** Time that `close` waits for releases. */
 const CLOSE_MS = 2000;
+const FLUSH_MS = 5000;
 const TRY_OPTIONS =
   "load priority lane ttlMs idempotencyKey metadata signal onUnavailable retryTimeoutMs patienceMs".split(
     " ",
@@ -88,6 +89,7 @@ export class RateQueue implements AsyncDisposable {
   ): Promise<Lease | T> {
     if (typeof options === "function") return this.acquire(resource, {}, options);
     checkOptions(options, OPTIONS);
+    this.#warnIfIgnored(resource, options);
     const lease = new Lease(await this.#open(resource, options));
     if (work === undefined) return lease;
     try {
@@ -100,6 +102,7 @@ export class RateQueue implements AsyncDisposable {
   /** Returns a lease if one is available now, and null otherwise. */
   async tryAcquire(resource: Target, options: TryAcquireOptions = {}): Promise<Lease | null> {
     checkOptions(options, TRY_OPTIONS);
+    this.#warnIfIgnored(resource, options);
     const patienceMs = options.patienceMs ?? TRY_PATIENCE_MS;
     try {
       return new Lease(await this.#open(resource, { ...options, patienceMs, timeoutMs: 0 }));
@@ -111,7 +114,8 @@ export class RateQueue implements AsyncDisposable {
 
   /**
    * Returns a `fetch` function that holds a lease for each request, and reports usage and the
-   * provider's rate limits. `{model}` in the resource name is filled from the request body.
+   * provider's rate limits. `{model}` in the resource name is filled from the request body, and
+   * `{lane}` with the request's lane, percent-encoded, or with `default`.
    *
    * Given deployments by resource name, it sends each request to the first that is free, and moves
    * on to another after a 401 to 404, 408, 429, 5xx or connection error. A deployment that fails twice
@@ -130,13 +134,16 @@ export class RateQueue implements AsyncDisposable {
    * `fetch` that they find.
    */
   install(resources: Readonly<Record<string, string>>, options: FetchOptions = {}): Installation {
-    return install(resources, (resource) => this.#layer(resource, options, true));
+    const layerOf = (resource: string) => this.#layer(resource, options, true);
+    return install(resources, layerOf, (message) => this.#cluster.warnOnce(message));
   }
 
   /**
    * Runs `work`, and overrides the options of this client's `fetch` and `install` for the requests that
    * it starts. Calls nest, and concurrent ones do not affect each other. `metadata` is merged by key.
    * If `work` returns a generator, the options also apply to its body.
+   *
+   * `acquire` and `tryAcquire` ignore the options, and log a warning if they lack their lane or metadata.
    */
   options<T>(overrides: RequestOptions, work: () => T): T {
     checkOptions(overrides, REQUEST_OPTIONS);
@@ -169,6 +176,19 @@ export class RateQueue implements AsyncDisposable {
     return pages(this.#cluster, { method: "GET", path, subject: "list" }, { complete: true });
   }
 
+  /**
+   * Waits for this client's pending releases, including those of `fetch` and `install`. With
+   * `backgroundRelease` or fast grants, call it before the process is killed or frozen. Held leases are
+   * unaffected, and the client stays usable.
+   *
+   * Resolves to true once no release from before the call is pending. After `timeoutMs` (default 5000)
+   * it logs a warning and resolves to false, and the releases are still retried.
+   */
+  async flush(options: Pick<AcquireOptions, "timeoutMs"> = {}): Promise<boolean> {
+    checkOptions(options, ["timeoutMs"]);
+    return this.#releases.flush(checkDuration("timeoutMs", options.timeoutMs ?? FLUSH_MS, 0));
+  }
+
   /** Cancels waiting acquires, releases held leases and closes the connections. */
   async close(): Promise<void> {
     this.#closed ??= new ConfigurationError("The client is closed.");
@@ -186,6 +206,19 @@ export class RateQueue implements AsyncDisposable {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  /** Logs a warning if an acquire lacks the lane or a metadata key of the enclosing `options`. */
+  #warnIfIgnored(resource: Target, { lane, metadata }: TryAcquireOptions): void {
+    const outer = this.#overrides.getStore();
+    if (!outer) return;
+    const warn = (option: string) => {
+      const ignores = `ignores the ${option} of the enclosing rq.options`;
+      const advice = `so a tenant's budget and pause do not apply to it. Pass ${option} to acquire or tryAcquire.`;
+      this.#cluster.warnOnce(`the acquire of ${String(resource)} ${ignores}, ${advice}`, ignores);
+    };
+    if (outer.lane != null && lane == null) warn("lane");
+    if (Object.keys(outer.metadata ?? {}).some((key) => metadata?.[key] === undefined)) warn("metadata");
   }
 
   #layer(

@@ -2,6 +2,7 @@
 
 import { PROVIDERS } from "./data.generated.js";
 import { ConfigurationError } from "./errors.js";
+import { fill } from "./names.js";
 import { checkOptions, checkTarget, isObject } from "./validate.js";
 
 export interface Deployment {
@@ -37,7 +38,7 @@ export class Member {
   readonly #headers: Headers;
 
   constructor(
-    /** The resource name, which may contain `{model}`. */
+    /** The resource name, which may contain `{model}` and `{lane}`. */
     readonly template: string,
     deployment: Deployment,
   ) {
@@ -95,7 +96,7 @@ export class Member {
 
 /** @internal */
 export function membersOf(pool: Readonly<Record<string, Deployment>>): Member[] {
-  checkTarget(Object.keys(pool).map((name) => name.replaceAll("{model}", "model")));
+  checkTarget(Object.keys(pool).map((name) => fill(name)));
   return Object.entries(pool).map(([name, deployment]) => new Member(name, deployment));
 }
 

@@ -138,7 +138,13 @@ export class Exchange implements Work {
     if (this.#ended) return;
     this.#ended = true;
     const { cluster } = this.context;
-    cluster.background(this.#ready.then(() => this.lease.end(true)).finally(this.#onReleased));
+    const { unfinished } = this.lease.releases;
+    unfinished.add(this.lease);
+    const end = () => {
+      unfinished.delete(this.lease);
+      return this.lease.end(true);
+    };
+    cluster.background(this.#ready.then(end).finally(this.#onReleased));
     this.#attempt.finish(this.#isSent ? ending : "unsent");
     for (const warning of this.#attempt.warnings(this.lease.grant.view.spend)) cluster.warnOnce(warning);
   }

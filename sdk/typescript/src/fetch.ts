@@ -16,6 +16,7 @@ import {
 import { mayReachLayer, urlOf } from "./install.js";
 import { type Context, needsDimensions, type Route, run } from "./job.js";
 import { marksOf, sendMarked, track } from "./marks.js";
+import { fill } from "./names.js";
 import { Choice, runPool } from "./pool.js";
 import { modelIn } from "./providers/bedrock.js";
 import { NO_BODY, readBody, readForm } from "./providers/body.js";
@@ -23,7 +24,7 @@ import { detect, detectForTokens, errorBody, type Provider, providerNamed } from
 import { Endpoint } from "./providers/request.js";
 import { snapshot } from "./snapshot.js";
 import type { AcquireOptions, Load, RequestOptions } from "./types.js";
-import { checkOptions, checkResource, invalid, isObject, isResourceName } from "./validate.js";
+import { checkLane, checkOptions, checkResource, invalid, isObject, isResourceName } from "./validate.js";
 
 export type Fetch = (input: string | URL | Request, init?: RequestInit) => Promise<Response>;
 
@@ -78,6 +79,7 @@ export function limitedFetch(
   } = settings;
   const fixedProvider = name === undefined ? undefined : providerNamed(name);
   const needsModel = templates.some((template) => template.includes("{model}"));
+  const needsLane = templates.some((template) => template.includes("{lane}"));
 
   const leaseMarks = (resource: string) => context.cluster.settings.urls.map((node) => `${node} ${resource}`);
 
@@ -137,7 +139,6 @@ export function limitedFetch(
       return send(input, init);
     }
 
-    const fill = (template = "", name = model?.name ?? "") => template.replaceAll("{model}", () => name);
     const route = (
       resource: string,
       endpoint: Endpoint,
@@ -179,11 +180,13 @@ export function limitedFetch(
     };
     try {
       applyControls(options, controls);
+      const lane = needsLane && options.lane != null ? checkLane(options.lane) : "default";
+      const nameOf = (template = "", name = model?.name ?? "") => fill(template, lane, name);
       const source = members.length > 0 ? addressed(members, url) : undefined;
       if (source) init.headers = source.adopt(source, url, headers).headers;
       if (!source || !endpoint.kind) {
         // A request that generates nothing may refer to a file or a batch of its deployment.
-        routes = [route(fill(source?.template ?? templates[0]), endpoint, input, init)];
+        routes = [route(nameOf(source?.template ?? templates[0]), endpoint, input, init)];
       } else {
         const repeatable = {
           ...init,
@@ -200,8 +203,8 @@ export function limitedFetch(
           const there = endpointOf(moved.url);
           const named = (name: string) =>
             route(name, there, moved.url.href, { ...repeatable, headers: moved.headers });
-          const bySource = named(fill(member.template));
-          const ownName = fill(member.template, there.model(body)?.name);
+          const bySource = named(nameOf(member.template));
+          const ownName = nameOf(member.template, there.model(body)?.name);
           return new Choice(context, bySource, ownName === bySource.resource ? bySource : named(ownName));
         });
         routes = choices.map((choice) => choice.route);
@@ -238,7 +241,7 @@ export function overridden(outer: RequestOptions = {}, inner: RequestOptions = {
 
 function checkTemplate(template: string): string {
   if (Array.isArray(template)) throw invalid("pool", template, "{ resource: { baseURL, headers }, ... }");
-  checkResource(typeof template === "string" ? template.replaceAll("{model}", "model") : template);
+  checkResource(typeof template === "string" ? fill(template) : template);
   return template;
 }
 

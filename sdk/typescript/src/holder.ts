@@ -60,6 +60,7 @@ export class Holder implements Owner {
   readonly reported: Report = {};
   work: Work | undefined;
   releasing: Promise<void> | undefined;
+  #release: Release | undefined;
   /** Extensions run one at a time, so that the last response has the deadline that counts. */
   #extensions: Promise<unknown> = Promise.resolve();
   /** Cancels the extension in flight when the lease ends. */
@@ -97,6 +98,11 @@ export class Holder implements Owner {
 
   get isLost(): boolean {
     return this.#loss !== undefined;
+  }
+
+  /** True once the release has been answered or given up. */
+  get isDone(): boolean {
+    return this.#release?.isDone ?? this.releasing !== undefined;
   }
 
   /** Created on demand, because that is slow. */
@@ -237,6 +243,7 @@ export class Holder implements Owner {
       return undefined;
     }
     const release = new Release(releases, view, report, this);
+    this.#release = release;
     const isDeferred = mayDefer && !report.outcome && !this.isLost && releases.accepts(view);
     this.releasing = isDeferred
       ? releases.sendInBackground(release, validUntil)

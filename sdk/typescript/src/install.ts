@@ -2,6 +2,7 @@
 
 import { ConfigurationError } from "./errors.js";
 import type { Fetch, Layer } from "./fetch.js";
+import { marksOf } from "./marks.js";
 import { isObject } from "./validate.js";
 
 /** The URLs of one call of `install`. */
@@ -10,8 +11,15 @@ export interface Installation extends Disposable {
   uninstall(): void;
 }
 
-/** The layers of the whole process, by prefix. */
-const layers = new Map<string, Layer>();
+interface Entry {
+  layer: Layer;
+  host: string;
+  /** Logs to the client that has installed the prefix. */
+  warnOnce(message: string): void;
+}
+
+/** The entries of the whole process, by prefix. */
+const entries = new Map<string, Entry>();
 /** The function that each replacement has replaced. */
 const replaced = new WeakMap<Fetch, Fetch>();
 /** The number of replacements that are still in place, and the function below the first. */
@@ -35,28 +43,29 @@ export function urlOf(input: Parameters<Fetch>[0]): string {
 export function install(
   resources: Readonly<Record<string, string>>,
   layerOf: (resource: string) => Layer,
+  warnOnce: Entry["warnOnce"],
 ): Installation {
   if (!isObject(resources) || Object.keys(resources).length === 0) {
     throw new ConfigurationError(
       'install: expected an object such as { "https://api.openai.com": "openai/{model}" }.',
     );
   }
-  const own = new Map<string, Layer>();
+  const own = new Map<string, Entry>();
   for (const [url, resource] of Object.entries(resources)) {
     const prefix = checkPrefix(url);
     if (own.has(prefix))
       throw new ConfigurationError(`install: ${url} is given twice, in different spellings.`);
     if (typeof resource !== "string")
       throw new ConfigurationError(`install: expected a resource name for ${url}.`);
-    own.set(prefix, layerOf(resource));
+    own.set(prefix, { layer: layerOf(resource), host: hostOf(url), warnOnce });
   }
   replaceFetch();
-  for (const [prefix, layer] of own) layers.set(prefix, layer);
+  for (const [prefix, entry] of own) entries.set(prefix, entry);
 
   const uninstall = () => {
-    for (const [prefix, layer] of own) if (layers.get(prefix) === layer) layers.delete(prefix);
+    for (const [prefix, entry] of own) if (entries.get(prefix) === entry) entries.delete(prefix);
     // If another library has wrapped the replacement, that stays, and passes everything on.
-    const original = layers.size === 0 && replaced.get(globalThis.fetch);
+    const original = entries.size === 0 && replaced.get(globalThis.fetch);
     if (!original) return;
     globalThis.fetch = original;
     stack.depth--;
@@ -67,7 +76,12 @@ export function install(
 function replaceFetch(): void {
   const inner = globalThis.fetch;
   if (replaced.has(inner)) return;
-  const limited: Fetch = (...request) => find(request[0])?.(inner, ...request) ?? inner(...request);
+  const limited: Fetch = (...request) => {
+    const layer = find(request[0]);
+    if (layer) return layer(inner, ...request);
+    warnAboutSubdomain(...request);
+    return inner(...request);
+  };
   // Bun's `fetch` has properties, and frameworks mark the one that they have wrapped.
   Object.assign(limited, inner);
   if (typeof inner !== "function" || !Reflect.set(globalThis, "fetch", limited)) {
@@ -80,12 +94,30 @@ function replaceFetch(): void {
 /** Returns the layer of the longest prefix of a request's URL. */
 function find(input: Parameters<Fetch>[0]): Layer | undefined {
   const text = urlOf(input);
-  if (layers.size === 0 || !URL.canParse(text)) return undefined;
+  if (entries.size === 0 || !URL.canParse(text)) return undefined;
   const url = normalized(new URL(text));
   let longest = "";
-  for (const prefix of layers.keys())
+  for (const prefix of entries.keys())
     if (url.startsWith(prefix) && prefix.length > longest.length) longest = prefix;
-  return layers.get(longest);
+  return entries.get(longest)?.layer;
+}
+
+/** An SDK may choose a host such as `eu.api.openai.com` itself. Its quota may be separate, so it stays unlimited. */
+function warnAboutSubdomain(...[input, init]: Parameters<Fetch>): void {
+  const text = urlOf(input);
+  // A marked request has passed `rq.fetch`.
+  if (entries.size === 0 || !URL.canParse(text) || marksOf(init ?? {}).length > 0) return;
+  const host = hostOf(text);
+  const installed = [...entries.values()];
+  const parent = installed.find((each) => host.endsWith(`.${each.host}`));
+  if (!parent || installed.some((each) => each.host === host)) return;
+  parent.warnOnce(
+    `requests to ${host} are not limited: install has ${parent.host}, but not its subdomains. Add the URL.`,
+  );
+}
+
+function hostOf(url: string): string {
+  return new URL(url).hostname.replace(/\.$/, "");
 }
 
 /** Returns the origin and the path, in one spelling and with a slash after each segment. */

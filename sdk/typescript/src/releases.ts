@@ -17,7 +17,7 @@ import { hasBill, type Release } from "./release.js";
 import { Reports } from "./reports.js";
 import type { ResourceCache } from "./resource-cache.js";
 import { Retries } from "./retries.js";
-import { after, now } from "./time.js";
+import { after, now, sleep } from "./time.js";
 import type { LeaseView } from "./types.js";
 import { isObject } from "./validate.js";
 import { IS_WORKERD } from "./workerd.js";
@@ -31,6 +31,7 @@ const INTERVAL_MS = 20;
 export const BUDGET_MS = 3000;
 /** Time for which a bill is retried. The server accepts it for that long after an expiry. */
 const BILL_MS = 600_000;
+const FLUSH_POLL_MS = 5;
 
 /** The releases of all clients that have a bill, during their first attempts. */
 export const billsInFlight = new Set<Release>();
@@ -56,6 +57,8 @@ export class Releases {
   readonly reports: Reports;
   readonly retries: Retries;
   readonly deferred: DeferredCleanups;
+  /** The leases whose release is about to start, and the releases during their first attempts. */
+  readonly unfinished = new Set<{ readonly isDone: boolean }>();
   readonly #senders = new Map<string, Sender>();
   #pending = 0;
 
@@ -74,7 +77,9 @@ export class Releases {
     const usefulMs = Math.min(this.cluster.settings.patienceMs, Math.max(validUntil - began, 0) + 1000);
     if (hasBill(release.view)) billsInFlight.add(release);
     const budgetMs = detached ? usefulMs : Math.min(usefulMs, BUDGET_MS);
+    this.unfinished.add(release);
     const isDone = await release.send(budgetMs, detached);
+    this.unfinished.delete(release);
     billsInFlight.delete(release);
     if (isDone) return;
     // A waiter may have been granted, and charged, since its last poll.
@@ -98,6 +103,7 @@ export class Releases {
     const { view, body } = release;
     const { id, resource } = view;
     this.#pending++;
+    this.unfinished.add(release);
     try {
       // Observed limits would get stale in the queue.
       const result = mayWait && !body.observed ? await this.#enqueue(view, { id, ...body }) : undefined;
@@ -106,11 +112,27 @@ export class Releases {
       else await this.send(release, validUntil);
     } finally {
       this.#pending--;
+      this.unfinished.delete(release);
     }
     if (release.isDone) return;
     // No caller has noticed the delay.
     const delayed = `releases of ${resource} are delayed, and are lost if the process exits`;
     this.cluster.warnOnce(`${delayed}: ${release.cause}`, delayed);
+  }
+
+  /** Waits for the releases that are pending now. Later ones are left out, so that it ends in a busy process too. */
+  async flush(timeoutMs: number): Promise<boolean> {
+    const until = now() + timeoutMs;
+    let pending = [...this.unfinished, ...this.retries.queued];
+    for (;;) {
+      pending = pending.filter((release) => !release.isDone);
+      if (pending.length === 0) return true;
+      if (now() >= until) break;
+      // The timer also keeps the process alive for the retries.
+      await sleep(FLUSH_POLL_MS);
+    }
+    this.cluster.warn(`flush: releases are still pending after ${timeoutMs} ms.`);
+    return false;
   }
 
   #enqueue(view: LeaseView, item: object): Promise<unknown> {

@@ -30,6 +30,10 @@ export class Retries {
 
   constructor(private readonly cluster: Cluster) {}
 
+  get queued(): Iterable<Release> {
+    return this.#queue.keys();
+  }
+
   add(release: Release, until: number): void {
     if (now() >= until) release.giveUp();
     else if (IS_WORKERD) {

@@ -105,3 +105,41 @@ test("a natural exit settles the bill", async (t) => {
   });
   assert.deepEqual([stderr, await held(), (await usedWhenIdle(near, "exit")).input], ["", 0, 20]);
 });
+
+test("flush settles the bill of earlier work, and leaves held leases and the client alone", async (t) => {
+  const { rq, warnings, held } = await distant(t, "flush", true);
+  const kept = await rq.acquire("flush", { load });
+  const lease = await rq.acquire("flush", { load }, (lease) => {
+    lease.report({ input: 7 });
+    return lease;
+  });
+  assert.equal(await rq.flush({ timeoutMs: 0 }), false);
+  assert.match(warnings.join(), /flush: releases are still pending/);
+  assert.deepEqual([await rq.flush({ timeoutMs: "1m" }), lease.spend, await held()], [true, 7, 1]);
+  assert.equal(await rq.flush({ timeoutMs: 0 }), true);
+  await kept.release();
+});
+
+test("flush waits for a response whose release waits for the resource's limits", async (t) => {
+  const { near, held } = await distant(t, "unread");
+  const slow = await gateway(t, url, (path) => path.endsWith("/unread") && sleep(500));
+  const { rq } = connect(t, slow, { backgroundRelease: true });
+  const body = JSON.stringify({ model: "m", input: "Hi" });
+  const reply = async () => Response.json({ usage: { prompt_tokens: 7 } });
+  await (await rq.fetch("unread", { fetch: reply })(`${url}/v1/embeddings`, { method: "POST", body })).json();
+  assert.deepEqual([await rq.flush({ timeoutMs: "1m" }), await held()], [true, 0]);
+  assert.equal((await usedWhenIdle(near, "unread")).input, 7);
+});
+
+test("flush waits for a release that is being retried", async (t) => {
+  const { held } = await distant(t, "retried");
+  let isDown = false;
+  const flaky = await gateway(t, url, () => assert.ok(!isDown));
+  const { rq } = connect(t, flaky, { retryTimeoutMs: 300 });
+  await rq.acquire("retried", { load }, () => {
+    isDown = true;
+  });
+  const flushed = rq.flush({ timeoutMs: "1m" });
+  isDown = false;
+  assert.deepEqual([await flushed, await held()], [true, 0]);
+});

@@ -31,6 +31,7 @@ from ._core.resource import (
     ResourceSettings,
 )
 from ._core.wire import Load
+from ._flush import flush
 from ._limited import current_lease
 from ._remaining import LimitStatus
 from ._runtime.signals import exit_on_signals
@@ -94,6 +95,7 @@ __all__ = [
     "acquire",
     "current_lease",
     "exit_on_signals",
+    "flush",
     "install",
     "limited",
     "local",

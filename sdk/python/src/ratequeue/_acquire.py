@@ -6,7 +6,7 @@ import functools
 import itertools
 import warnings
 from collections.abc import Mapping
-from typing import Any, Callable, Generic, Optional, TypeVar
+from typing import Any, Callable, Generic, Optional, TypeVar, cast
 
 from . import _limited
 from ._core import wire
@@ -19,10 +19,23 @@ from ._core.wire import AcquireRequest, Load, Target
 from ._lease import BaseLease
 from ._runtime import transport
 from ._runtime.runner import Runner
+from ._wrap import context
 from .errors import ConfigurationError, RateQueueError
 
 R = TypeVar("R")
 L = TypeVar("L")
+F = TypeVar("F", bound=Callable[..., Any])
+
+_NEVER_ENTERED = (
+    "the result of acquire() or try_acquire() was never entered, so nothing was limited: "
+    "use it in a `with` or `async with` statement, or call .open()"
+)
+_TEST_FOR_NONE = (
+    ". The block also runs without a lease, "
+    "so write `with try_acquire(...) as lease:`, and do the work under `if lease is not None:`"
+)
+_last_failure = [object()]
+"""Replaced whenever an acquire of this process ends without a lease."""
 
 
 class BaseAcquire(Generic[R, L]):
@@ -57,24 +70,30 @@ class BaseAcquire(Generic[R, L]):
         self._uses = itertools.count()
         self._lease: Any = None
         self._outer_lease: Any = None
+        self._has_lane = lane is not None
+        self._failure_before = _last_failure[0]
         self._is_unused = True
 
     def __del__(self) -> None:
-        if self._is_unused:
+        # After a failure of another acquire, as in an ExitStack, the program is right to skip this one.
+        if self._is_unused and self._failure_before is _last_failure[0]:
+            advice = _TEST_FOR_NONE if self._on_rejected is return_none else ""
             # Without the resource's name, so that Python shows it once for each line, and not for each user.
-            warnings.warn(
-                "the result of acquire() or try_acquire() was never entered, so nothing was limited: "
-                "use it in a `with` or `async with` statement, or call .open()",
-                RuntimeWarning,
-                stacklevel=2,
-            )
+            warnings.warn(_NEVER_ENTERED + advice, RuntimeWarning, stacklevel=2)
 
     def _begin(self) -> tuple[R, AcquireRequest]:
         self._is_unused = False
         # next() is atomic, so only one of several concurrent users gets a lease.
         if next(self._uses):
             raise ConfigurationError("this acquire was already used: call acquire for each block and each open()")
-        return self._find_runners(), self._make_request()
+        try:
+            runners, request = self._find_runners(), self._make_request()
+        except BaseException:
+            note_failure()
+            raise
+        if context.current.get():
+            context.warn_if_ignored(request.name, self._has_lane, request.fields.get("metadata"))
+        return runners, request
 
     def _enter(self, lease: L) -> L:
         self._lease = lease
@@ -88,6 +107,25 @@ class BaseAcquire(Generic[R, L]):
         if lease is not None:
             _limited.leave(lease, self._outer_lease)
         return lease
+
+
+class _CountsAsUse:
+    def __init__(self, method: Any) -> None:
+        self._method = method
+
+    def __get__(self, acquire: Optional[BaseAcquire[Any, Any]], owner: Optional[type] = None) -> Any:
+        if acquire is not None:
+            acquire._is_unused = False
+        return self._method.__get__(acquire, owner)
+
+
+def counts_as_use(method: F) -> F:
+    """Marks an acquire as used when a method is looked up. A task that is cancelled early never runs the method's body."""
+    return cast(F, functools.update_wrapper(cast(Any, _CountsAsUse(method)), method))
+
+
+def note_failure() -> None:
+    _last_failure[0] = object()
 
 
 def start_attempt(runner: Runner, request: AcquireRequest, on_wait: Optional[OnWait]) -> tuple[Attempt, MakeFlow]:

@@ -157,6 +157,8 @@ class LeaseState(Generic[E]):
                     self._settle_locally(self._release.feedback)
                 elif self.grant.view.is_billed:
                     OUTBOX.add(self.core, self._release, self.request.lane)
+                else:
+                    OUTBOX.note(self.core, self._release, self.valid_until)
             return self._release
 
     def hand_over(self, wait: bool) -> bool:

@@ -17,13 +17,14 @@ A task that a budget rejects fails with that error, unless the budget will fit i
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Callable, NoReturn, Optional, Union
 from uuid import UUID
 
 from celery.exceptions import Reject, Retry
 
 from . import _limited
+from ._core.names import Id, with_lane
 from ._core.wire import Load, Target
 from ._sync.client import Client
 from ._sync.decorator import holding
@@ -39,7 +40,8 @@ class RateQueueTask:
     """A mixin that must precede ``celery.Task`` in the bases of a task class."""
 
     ratequeue_resource: Target = ""
-    """The resource to acquire, or a list of resources of which the first to be free is used."""
+    """The resource to acquire, or a list of resources of which the first to be free is used. ``{lane}`` in a name stands for
+    the task's lane."""
     ratequeue_load: Union[Load, Callable[..., Load]] = 1
     """The load, or a ``staticmethod`` that computes it from the task's arguments."""
     ratequeue_lane: _limited.LaneOf = None
@@ -66,7 +68,8 @@ class RateQueueTask:
         # Read from the class, so that a plain function is not bound as a method.
         load: _limited.LoadOf = type(self).ratequeue_load
         lane = self.ratequeue_lane if isinstance(self.ratequeue_lane, (str, int, UUID)) else type(self).ratequeue_lane
-        options = {"lane": lane, "timeout": self.ratequeue_timeout, **options}
+        options = _limited.options_of({"lane": lane, "timeout": self.ratequeue_timeout, **options}, args, kwargs)
+        resource = _in_lane(self.ratequeue_resource, options["lane"])
         ran: list[bool] = []
 
         def run(*args: Any, **kwargs: Any) -> Any:
@@ -74,7 +77,7 @@ class RateQueueTask:
             return call(*args, **kwargs)
 
         try:
-            return holding(acquire_lease, self.ratequeue_resource, load, options)(run)(*args, **kwargs)
+            return holding(acquire_lease, resource, load, options)(run)(*args, **kwargs)
         except (Rejected, WaitTimeout, QueueFull, Unavailable) as error:
             # An error from the task's own body is not a reason to requeue it.
             if ran or task.request.called_directly:
@@ -110,3 +113,13 @@ class RateQueueTask:
             except Exception as failure:
                 raise Reject(failure, requeue=False) from failure
         raise Retry(exc=error, when=after, is_eager=request.is_eager, sig=again) from error
+
+
+def _in_lane(target: Target, lane: Optional[Id]) -> Target:
+    """Fills ``{lane}`` in a name or a pool. An invalid target is left for the acquire to reject."""
+    if isinstance(target, str):
+        return with_lane(target, lane)
+    if not (isinstance(target, Sequence) and all(isinstance(name, str) for name in target)):
+        return target
+    # "api/{lane}" and "api/default" are the same member for a task without a lane.
+    return list(dict.fromkeys(with_lane(name, lane) for name in target))

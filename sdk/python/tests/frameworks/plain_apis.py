@@ -31,7 +31,7 @@ class GitHub:
     def respond(self, headers: Message) -> Reply:
         if time.time() >= self.reset:
             self.left, self.reset = 5000, self.reset + 3600
-        body: Any = {"login": "ann", "url": f"http://{headers['host']}/users/ann"}
+        body: Any = {"login": "ann", "name": "Ann", "url": f"http://{headers['host']}/users/ann"}
         if self.left == 0:
             status, body = 403, {"message": "API rate limit exceeded for user ID 1."}
         elif headers["if-none-match"] == self.ETAG:
@@ -41,6 +41,17 @@ class GitHub:
         self.rejected += status == 403
         quota = {"limit": 5000, "remaining": self.left, "reset": self.reset, "resource": "core"}
         return status, {"etag": self.ETAG, **{f"x-ratelimit-{name}": value for name, value in quota.items()}}, body
+
+
+class Installations:
+    """GitHub for an App: each installation's token has its own quota. The token ``spent`` has three requests left."""
+
+    def __init__(self) -> None:
+        self.quotas: dict[str, GitHub] = {}
+
+    def respond(self, headers: Message) -> Reply:
+        token = headers["authorization"].split()[-1]
+        return self.quotas.setdefault(token, GitHub(3 if token == "spent" else 5000, 3000)).respond(headers)
 
 
 class Slack:
@@ -71,7 +82,7 @@ class Strict:
 
 
 @contextmanager
-def serving(api: Api, connect_s: float = 0) -> Iterator[str]:
+def serving(api: Api, connect_s: float = 0, latency_s: float = 0) -> Iterator[str]:
     """Yields the URL of an API. A new connection takes ``connect_s``, as for a TLS handshake."""
     lock = threading.Lock()
 
@@ -86,6 +97,7 @@ def serving(api: Api, connect_s: float = 0) -> Iterator[str]:
             self.rfile.read(int(self.headers["content-length"] or 0))
             with lock:
                 status, headers, body = api.respond(self.headers)
+            time.sleep(latency_s)
             content = b"" if body is None else json.dumps(body).encode()
             self.send_response(status)
             for name, value in {"content-type": "application/json", "content-length": len(content), **headers}.items():

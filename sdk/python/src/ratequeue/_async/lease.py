@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import Optional, TypeVar
 
 from .. import otel
-from .._acquire import BaseAcquire, start_attempt
+from .._acquire import BaseAcquire, counts_as_use, note_failure, start_attempt
 from .._core import retry
 from .._core.durations import Duration
 from .._core.feedback import Ending
@@ -69,6 +69,7 @@ class Acquire(BaseAcquire[AsyncRunners, L]):
     An object that is dropped without either has limited nothing, and emits a ``RuntimeWarning``.
     """
 
+    @counts_as_use
     async def open(self) -> L:
         """Acquires a lease that is held, and renewed in the background, until :meth:`Lease.release`.
 
@@ -95,6 +96,7 @@ class Acquire(BaseAcquire[AsyncRunners, L]):
             lease = Lease(runner, request, grant)
             lease._renewer.watch()
         except BaseException as error:
+            note_failure()
             # After Ctrl-C, a cancellation, an error in on_wait or a renewer that cannot start, the queue position or the
             # lease is abandoned. A rejection by the server has already cleared the attempt.
             if lease is not None:

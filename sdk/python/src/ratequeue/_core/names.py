@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import numbers
-from typing import Union
+from typing import Optional, Union
 from urllib.parse import quote, unquote
 from uuid import UUID
 
@@ -11,6 +11,9 @@ from ..errors import ConfigurationError
 
 Id = Union[str, int, UUID]
 """Any text, an integer or a UUID."""
+
+MODEL, LANE = "{model}", "{lane}"
+"""The placeholders in the resource name of a limited request."""
 
 _PUNCTUATION = "._:@/+=~[]-"
 
@@ -45,3 +48,13 @@ def encode(kind: str, value: Id) -> str:
 def is_encoded(name: str) -> bool:
     """Returns True if ``name`` is the encoding of some text. Each text has only one, so ``a%2Fb`` is not."""
     return name.isascii() and quote(unquote(name), safe=_PUNCTUATION) == name
+
+
+def with_lane(template: str, lane: Optional[Id]) -> str:
+    """Fills ``{lane}`` as the server does in a budget's name. Call it before ``{model}`` is filled, which may add braces."""
+    return template.replace(LANE, "default" if lane is None else encode("lane", lane)) if LANE in template else template
+
+
+def example_of(template: str) -> str:
+    """Returns a name that a template can give, for validation. A value that is not text stays unchanged."""
+    return with_lane(template, "lane").replace(MODEL, "model") if isinstance(template, str) else template

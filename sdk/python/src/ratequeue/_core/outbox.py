@@ -3,11 +3,13 @@
 A release is recorded before its first attempt. If that fails, or its client or event loop ends first, the release becomes *due*,
 and :mod:`.._runtime.resender` repeats it. Only atomic dict operations are used, so there is no lock.
 
-A release without a bill is added only after its own retries have failed, and is repeated until its lease expires.
+A release without a bill is added only after its own retries have failed, and is repeated until its lease expires. Until then it
+is only noted, so that ``flush`` can wait for it.
 """
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import math
 from dataclasses import dataclass, replace
@@ -45,12 +47,32 @@ class Outbox:
         self.entries: dict[str, Entry] = {}
         """All unanswered releases, by lease id."""
         self.due: dict[str, Entry] = {}
+        self.unbilled: dict[str, Entry] = {}
+        """The unanswered releases without a bill that their client is still sending."""
         self.on_due: Callable[[], None] = lambda: None
 
     def add(self, core: Core, release: Release, lane: str) -> None:
         self.entries[release.lease.id] = Entry(core, release, lane, core.clock() + RETRY_FOR)
 
+    def note(self, core: Core, release: Release, expires: float) -> None:
+        """Records a release without a bill. One that is never answered stays until newer ones displace it."""
+        self.unbilled[release.lease.id] = Entry(core, release, "", math.inf, expires=expires)
+        if len(self.unbilled) > DUE_MAX:
+            with contextlib.suppress(RuntimeError, StopIteration):  # Another thread has changed the dict.
+                self.unbilled.pop(next(iter(self.unbilled)), None)
+
+    def is_pending(self, lease_id: str) -> bool:
+        """Returns True if a release is unanswered, and still matters."""
+        entry = self.unbilled.get(lease_id) or self.entries.get(lease_id)
+        return entry is not None and entry.core.clock() < entry.expires
+
+    def take_over(self, lease_id: str) -> None:
+        """Makes a release due, although its client may still be sending it. A second release is harmless."""
+        if not self.retry(lease_id) and (entry := self.unbilled.get(lease_id)) is not None:
+            self.retry_until(entry.core, entry.release, entry.expires)
+
     def remove(self, lease_id: str) -> None:
+        self.unbilled.pop(lease_id, None)
         self.entries.pop(lease_id, None)
         self.due.pop(lease_id, None)
 
@@ -71,6 +93,7 @@ class Outbox:
         if core.clock() < expires and len(self.due) < DUE_MAX // 2:
             self.entries[release.lease.id] = Entry(core, release, "", core.clock() + RETRY_FOR, expires=expires)
             self.retry(release.lease.id)
+        self.unbilled.pop(release.lease.id, None)
 
     def retry_all(self, core: Core) -> None:
         for lease_id, entry in self.entries.copy().items():
@@ -79,6 +102,7 @@ class Outbox:
 
     def lose(self, lease_id: str, reason: object) -> bool:
         """Drops a release, and logs what is needed to correct the invoice. Returns False if it is not in the outbox."""
+        self.unbilled.pop(lease_id, None)
         self.due.pop(lease_id, None)
         entry = self.entries.pop(lease_id, None)
         if entry is None:

@@ -58,7 +58,7 @@ class Resender:
         _send({key: entry for key, entry in OUTBOX.entries.copy().items() if entry.expires == math.inf}, until)
 
     def _after_fork(self) -> None:
-        OUTBOX.entries, OUTBOX.due, self._permit = {}, {}, [True]
+        OUTBOX.entries, OUTBOX.due, OUTBOX.unbilled, self._permit = {}, {}, {}, [True]
 
 
 def _send(entries: dict[str, Entry], until: float) -> None:

@@ -7,6 +7,7 @@ tracks the queue positions and leases that are still open, and releases them whe
 from __future__ import annotations
 
 import atexit
+import contextlib
 import functools
 import os
 import sys
@@ -165,10 +166,16 @@ senders_at_exit: list[Callable[[float], None]] = []
 """Functions that send the outbox after the cleanups of all runners, with the deadline of the exit."""
 
 
+def all_runners() -> list[Runner]:
+    while True:
+        with contextlib.suppress(RuntimeError):  # Another thread has added one.
+            return list(_runners)
+
+
 @atexit.register
 def clean_up_all(seconds: float = CLEANUP_TIMEOUT) -> None:
     """Runs the cleanups of all runners, within ``seconds`` in total and their extra wait."""
-    runners = list(_runners)
+    runners = all_runners()
     seconds += max((runner.extra_wait for runner in runners), default=0.0)
     until = time.monotonic() + seconds
     # A runner sends one release at a time. If bills are at stake, it leaves half of the time to the outbox, which sends batches.

@@ -18,7 +18,8 @@ def exit_on_signals() -> None:
     """Makes SIGTERM and SIGHUP unwind the process as Ctrl-C does, so that leases and queue positions are released.
 
     By default these signals kill the process, and a held lease then lasts until its TTL ends. Call this in the main thread at
-    startup. Signals that already have a handler or are ignored stay unchanged, so gunicorn, uvicorn and Celery do not need it.
+    startup. Signals that already have a handler or are ignored stay unchanged. gunicorn, uvicorn and Celery install their own,
+    and finish their requests. uvicorn then dies of the signal, so await ``ratequeue.aio.flush()`` in its lifespan.
 
     The first signal raises ``SystemExit(128 + number)`` in the main thread. Further signals within 5 s are ignored, so that
     they do not interrupt the cleanup. Raises :class:`ConfigurationError` outside the main thread.

@@ -170,8 +170,8 @@ class Client:
     ``tracer``: an OpenTelemetry tracer; see :mod:`ratequeue.otel`.
     ``proxy``: the URL of a proxy for requests to the nodes. Proxy environment variables are ignored.
     ``background_release``: ``with`` statements, decorators and wrapped clients do not wait for the release of successful work.
-    A process that is killed or frozen right afterwards is billed its reservation. Default: ``RATEQUEUE_BACKGROUND_RELEASE``,
-    else off.
+    A process that is killed or frozen right afterwards is billed its reservation, unless it calls :func:`ratequeue.flush`.
+    Default: ``RATEQUEUE_BACKGROUND_RELEASE``, else off.
 
     Raises :class:`ConfigurationError`.
     """

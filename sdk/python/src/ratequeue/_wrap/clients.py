@@ -14,11 +14,12 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union
 
 from .. import _limited
+from .._core.names import example_of
 from .._core.wire import Load, check_target
 from ..errors import ConfigurationError, RateQueueError
 from . import httpx_like
 from .deployments import Deployments, Member
-from .policy import MODEL, Policy
+from .policy import Policy
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -46,6 +47,7 @@ def wrap(
     ``target``: a blocking or async client of ``openai``, ``anthropic``, ``google-genai``, ``httpx`` or ``httpx2``, or a
     ``requests.Session``. It stays unlimited. The copy has its settings and shares its connection pool.
     ``resource``: ``{model}`` is replaced by the request's model; a request without one is sent without a lease.
+    ``{lane}`` is replaced by the request's lane, percent-encoded, or by ``default``. Use it if each tenant has its own quota.
     ``provider``: ``openai``, ``azure``, ``groq``, ``anthropic``, ``bedrock``, ``gemini``, ``cohere``, ``github`` or ``http``.
     By default it is detected from the SDK and the URL.
     ``load``: a load, or a function of the HTTP request that returns one. By default input and output tokens are estimated from
@@ -101,7 +103,7 @@ def wrap_pool(
         raise ConfigurationError(
             f"wrap_pool got a {type(targets).__name__}: expected a dict of clients by resource name"
         )
-    check_target([name.replace(MODEL, "model") if isinstance(name, str) else name for name in targets])
+    check_target([example_of(name) for name in targets])
     kinds = [
         (package, limit, router)
         for package, limit in (("openai", _limit_openai), ("anthropic", _limit_anthropic))

@@ -24,7 +24,7 @@ FAILOVER_WAIT = 60.0
 @dataclass(frozen=True)
 class Member:
     name: str
-    """The resource, which may contain ``{model}``."""
+    """The resource, which may contain ``{model}`` and ``{lane}``."""
     client: Any
     """A wrapped SDK client."""
     provider: str

@@ -15,6 +15,7 @@ from .. import _limited
 from .._core.feedback import Ending, Feedback
 from .._core.flows import Core
 from .._core.log import warn_once
+from .._core.names import MODEL, example_of, with_lane
 from .._core.responses import LeaseView
 from .._core.wire import Load, Reservation, check_load, check_name, total, without_reservation
 from .._lease import BaseLease
@@ -26,7 +27,6 @@ from .._providers.response import ProviderResponse
 from ..errors import ConfigurationError
 from . import context
 
-MODEL = "{model}"
 ERROR_BODY_MAX = 64 << 10
 """Bytes that are read of an error body that the application discards."""
 _CONTROL_HEADERS = ("RateQueue-Lane", "RateQueue-Priority", "RateQueue-Metadata")
@@ -66,7 +66,7 @@ class Policy:
     ) -> None:
         if isinstance(resource, (list, tuple)):
             raise ConfigurationError(f"{caller} takes one resource. For several deployments, use ratequeue.wrap_pool")
-        check_name(resource.replace(MODEL, "model") if isinstance(resource, str) else resource)
+        check_name(example_of(resource))
         if load is not None and not callable(load):
             check_load("load", load)
         if provider is not None:
@@ -129,30 +129,36 @@ class Policy:
         for name in _CONTROL_HEADERS:
             if name in original.headers:
                 warn_once(name, "the header %s is sent on, and has no effect here: use ratequeue.options", name)
-        resource = self._resource
-        if MODEL in resource and not _has_model(request, resource):
-            if method == "POST":
-                # Two warnings, so that a file upload does not suppress the one for a prompt.
-                kind = "prompt" if request.has_prompt else "request"
-                warn_once((kind, resource), "a %s has no model for %r, so it is not limited", kind, resource)
+        if MODEL in self._resource and request.model is None:
+            self._warn_without_model(request)
+            return None
+        options = _limited.options_of({**self._options, **context.current.get()}, (original,), {})
+        resource = with_lane(self._resource, options["lane"])
+        if MODEL in resource and _has_invalid_optional_model(request, resource):
+            self._warn_without_model(request)
             return None
         load = None if self._load is None else _limited.load_of(self._load, (original,), {})
-        options = _limited.options_of({**self._options, **context.current.get()}, (original,), {})
         attempt = Attempt(request, resource, load, options)
         is_plain = load is None and self._provider is None and not request.format
         if is_plain and (provider := profiles.detect(url, "detect_for_tokens")) != "http":
             attempt.for_tokens = ProviderRequest(profiles.named(provider), *parts)
         return attempt
 
+    def _warn_without_model(self, request: ProviderRequest) -> None:
+        if request.method == "POST":
+            # Two warnings, so that a file upload does not suppress the one for a prompt.
+            kind, resource = "prompt" if request.has_prompt else "request", self._resource
+            warn_once((kind, resource), "a %s has no model for %r, so it is not limited", kind, resource)
 
-def _has_model(request: ProviderRequest, resource: str) -> bool:
+
+def _has_invalid_optional_model(request: ProviderRequest, resource: str) -> bool:
     model = request.model
     if model is not None and model.optional:
         try:
             check_name(resource.replace(MODEL, model.name))
         except ConfigurationError:
-            return False
-    return model is not None
+            return True
+    return False
 
 
 class Attempt:
@@ -208,7 +214,7 @@ class Attempt:
     def on(self, resource: str, provider: str, url: str, own_model: bool = False) -> Attempt:
         """Returns an attempt of the same request at a deployment of a pool. ``own_model`` looks for the model in ``url``."""
         request = self._request.at(profiles.named(provider), url, own_model)
-        return Attempt(request, resource, self._given, self.options, pooled=True)
+        return Attempt(request, with_lane(resource, self.options["lane"]), self._given, self.options, pooled=True)
 
     def estimates(self, core: Core) -> Estimates:
         return core.learned(self.resource, Estimates)

@@ -14,10 +14,13 @@ connections. They are closed by :meth:`AsyncClient.aclose`, or when the loop shu
 
 from __future__ import annotations
 
-from .. import presets
+import asyncio
+
+from .. import _flush, presets
 from .._async.client import AsyncClient, Resources, Templates
 from .._async.functions import acquire, limited, try_acquire
 from .._async.lease import Acquire, Lease
+from .._core.durations import Duration
 from .._core.feedback import Observation
 from .._core.local import Local, local
 from .._core.names import name_part
@@ -67,6 +70,7 @@ __all__ = [
     "WaitTimeout",
     "acquire",
     "current_lease",
+    "flush",
     "install",
     "limited",
     "local",
@@ -77,3 +81,11 @@ __all__ = [
     "wrap",
     "wrap_pool",
 ]
+
+
+async def flush(timeout: Duration = _flush.TIMEOUT) -> bool:
+    """Waits for the pending releases of all clients of this process. See :func:`ratequeue.flush`."""
+    waiting = _flush.Flush(timeout)
+    for seconds in waiting.pauses():
+        await asyncio.sleep(seconds)
+    return not waiting.pending

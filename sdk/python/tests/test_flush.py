@@ -1,0 +1,156 @@
+"""``flush`` waits for the pending releases of the process."""
+
+import asyncio
+import contextlib
+import os
+import re
+import socket
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import httpx
+import provider
+import pytest
+from gateway import gateway, problem
+from relay import Relay
+from test_fastapi import MANUAL
+from waiting import eventually
+
+import ratequeue
+import ratequeue.aio
+
+PRICED = {"prices": {"input": 1_000_000, "output": 1_000_000}, "usage_days": 2}
+FLUSHES = {"blocking": ratequeue.flush, "asyncio": lambda *timeout: asyncio.run(ratequeue.aio.flush(*timeout))}
+
+
+@pytest.fixture
+def gate(ratequeue_node):
+    """A gateway that holds all releases until ``gate.proceed`` is set."""
+    with gateway(ratequeue_node.url) as gate:
+        gate.proceed = threading.Event()
+        gate.intercept = lambda seen: seen.action.startswith("release") and gate.proceed.wait(30) and None
+        yield gate
+        gate.proceed.set()
+
+
+@pytest.mark.parametrize("fields", [{}, PRICED], ids=["unbilled", "billed"])
+@pytest.mark.parametrize("kind", FLUSHES)
+def test_it_waits_for_all_clients_and_leaves_held_leases(kind, fields, client, make, gate, monkeypatch, caplog):
+    monkeypatch.setenv("RATEQUEUE_BACKGROUND_RELEASE", "1")
+    name, flush, load = make(9, **fields), FLUSHES[kind], {"input": 1, "output": 0}
+    http = httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200)))
+    installed = ratequeue.install({"http://127.0.0.1:1": name}, base_url=gate.url, load=load)
+    with installed, http, ratequeue.Client(gate.url) as own, client.acquire(name, load):
+        http.get("http://127.0.0.1:1")
+        with own.acquire(name, load):
+            pass
+        own.acquire(name, load).open().release_soon()
+
+        assert flush(0) is False
+        assert "flush: 3 releases are still pending" in caplog.text
+        gate.proceed.set()
+        assert (flush(60), client.stats(name)["held"]) == (True, 1)
+        assert flush(0) is True
+
+
+def test_it_sends_the_releases_of_an_event_loop_that_is_not_running(client, make, ratequeue_node):
+    name, distant = make(), ratequeue.aio.AsyncClient(ratequeue_node.url)
+    with contextlib.closing(asyncio.new_event_loop()) as loop:
+        lease = loop.run_until_complete(distant.acquire(name).open())
+        lease.release_soon()
+        assert (ratequeue.flush(60), client.stats(name)["held"]) == (True, 0)
+        loop.run_until_complete(distant.aclose())
+
+
+@pytest.mark.parametrize("fields", [{}, PRICED], ids=["unbilled", "billed"])
+def test_it_waits_for_a_release_that_is_being_retried(fields, client, make, gate):
+    name = make(**fields)
+    gate.intercept = lambda seen: problem(503, "no-quorum") if seen.action.startswith("release") else None
+    with ratequeue.Client(gate.url, retry_timeout=0.2) as distant:
+        distant.acquire(name, {"input": 1}).open().release()
+        assert ratequeue.flush(0) is False
+        gate.intercept = lambda _: None
+        assert (ratequeue.flush(60), client.stats(name)["held"]) == (True, 0)
+
+
+def test_later_releases_do_not_prolong_it(client, make, gate):
+    first, second = (client.acquire(make()).open() for _ in range(2))
+
+    async def run():
+        first.release_soon()
+        flushing = asyncio.create_task(ratequeue.aio.flush(20))
+        await asyncio.sleep(0)
+        with distant.acquire(make()):
+            pass
+        return await flushing
+
+    with ratequeue.Client(gate.url, background_release=True) as distant:
+        assert asyncio.run(run()) is True
+        assert ratequeue.flush(0) is False
+        gate.proceed.set()
+    second.release()
+
+
+def test_an_invalid_timeout_is_named():
+    with pytest.raises(ratequeue.ConfigurationError, match="timeout is -1"):
+        ratequeue.flush(-1)
+
+
+def serve_and_stop(directory, environment, callers=40, requests=160):
+    """Stops uvicorn with two workers under load. Returns the number of complete responses."""
+    served = []
+
+    def call(http):
+        with contextlib.suppress(httpx.TransportError):
+            while True:
+                served.append(http.get("/answer?question=Hi").raise_for_status())
+
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    command = [sys.executable, "-m", "uvicorn", "app:app", "--workers", "2", "--port", str(port), "--no-access-log"]
+    # On a busy machine, a worker that imports the SDK misses the default health check.
+    command += ["--timeout-worker-healthcheck", "60"]
+    log = directory / "log"
+    settings = {"headers": {"x-tenant": "acme"}, "timeout": 60, "trust_env": False}
+    with (
+        log.open("w") as output,
+        httpx.Client(base_url=f"http://127.0.0.1:{port}", **settings) as http,
+        ThreadPoolExecutor(callers) as pool,
+        subprocess.Popen(command, cwd=directory, env=environment, stderr=output) as server,
+    ):
+        try:
+            eventually("both workers start", lambda: log.read_text().count("startup complete") == 2, 120)
+            calls = [pool.submit(call, http) for _ in range(callers)]
+            eventually("the workers are busy", lambda: len(served) >= requests, 120)
+        finally:
+            server.terminate()
+    for each in calls:
+        each.result()
+    return len(served)
+
+
+@pytest.mark.slow
+@pytest.mark.release
+@pytest.mark.own_node
+def test_graceful_stops_of_the_fastapi_recipe_lose_no_release(client, make, mock, ratequeue_node, tmp_path):
+    name, account = (
+        make(1000, **PRICED),
+        provider.Account(mock, output=20, latency_s=0, token_s=0, limits={"requests": 10**6}),
+    )
+    code = re.search(r"## Tenants under FastAPI.*?```python\n(.*?)```", MANUAL.read_text(), re.DOTALL)[1]
+    (tmp_path / "app.py").write_text(
+        code.replace("https://api.openai.com", account.url).replace("openai/{model}", name)
+    )
+
+    with Relay(ratequeue_node.url, delay=0.15) as relay:
+        environment = {**os.environ, "OPENAI_BASE_URL": f"{account.url}/v1", "OPENAI_API_KEY": "mock"}
+        environment.update(RATEQUEUE_URL=relay.url, RATEQUEUE_BACKGROUND_RELEASE="1")
+        served = 0
+        for _ in range(20):
+            served += serve_and_stop(tmp_path, environment)
+            assert client.stats(name)["held"] == 0
+    [row] = client.daily_usage(prefix=name)
+    print(f"20 stops, {served} responses: {row}")
+    assert (row["leases"], row["estimated"], row["dimensions"]["output"]) == (served, 0, 20 * served)

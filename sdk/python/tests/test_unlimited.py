@@ -1,0 +1,142 @@
+"""A program that is not limited as its author thinks gets one logged warning, and keeps its behavior."""
+
+import asyncio
+import contextlib
+import gc
+import re
+import warnings
+
+import httpx
+import pytest
+
+import ratequeue
+import ratequeue.aio
+
+OK = httpx.MockTransport(lambda _: httpx.Response(200))
+
+
+def with_acquire(client, name, **options):
+    with client.acquire(name, **options) as lease:
+        return lease.lane
+
+
+def with_try_acquire(client, name, **options):
+    with client.try_acquire(name, **options) as lease:
+        return lease.lane
+
+
+def with_limited(client, name, **options):
+    return client.limited(name, **options)(lambda: ratequeue.current_lease().lane)()
+
+
+def with_asyncio(client, name, **options):
+    async def run():
+        async with ratequeue.aio.acquire(name, base_url=client._core.settings.urls, **options) as lease:
+            return lease.lane
+
+    return asyncio.run(run())
+
+
+@pytest.mark.parametrize("run", [with_acquire, with_try_acquire, with_limited, with_asyncio])
+def test_an_acquire_that_lacks_the_enclosing_lane_or_metadata_warns_once(run, client, make, caplog):
+    name = make()
+    with ratequeue.options(priority=1, lane=None, metadata={}):
+        run(client, name)
+    with ratequeue.options(lane="acme", metadata={"user": "ann"}):
+        run(client, name, lane="default", metadata={"user": "bob"})
+        assert caplog.messages == []
+        run(client, name, lane="acme", metadata={"job": "1"})
+        assert len(caplog.messages) == 1
+        assert [run(client, name), run(client, make())] == ["default"] * 2
+    assert re.findall(rf"{name} ignores the (\w+)", caplog.text) == ["metadata", "lane"]
+    assert len(caplog.messages) == 2
+
+
+@pytest.mark.parametrize("lane", ["acme", lambda _: None])
+def test_a_wrapped_client_obeys_the_options_and_does_not_warn(lane, client, make, caplog):
+    http = ratequeue.wrap(httpx.Client(transport=OK), make(), client=client, metadata={"job": "1"})
+    with http, ratequeue.options(lane=lane, metadata={"user": "ann"}):
+        http.get("http://127.0.0.1:1")
+    assert caplog.messages == []
+
+
+def test_options_that_are_never_entered_warn_once(caplog):
+    for lane in ("a", "b"):
+        ratequeue.options(lane=lane)
+    [message] = caplog.messages
+    assert "never entered" in message
+
+
+def test_options_decorate_a_function_and_warn_about_a_coroutine(client, make, caplog):
+    name = make()
+    http = ratequeue.wrap(httpx.Client(transport=httpx.MockTransport(lambda _: lanes_of(name))), name, client=client)
+
+    def lanes_of(name):
+        return httpx.Response(200, json=[each["lane"] for each in client.leases(name)])
+
+    @ratequeue.options(lane="acme")
+    def get():
+        return http.get("http://127.0.0.1:1").json()
+
+    gc.collect()
+    assert (get(), get(), caplog.messages) == (["acme"], ["acme"], [])
+
+    @ratequeue.options(lane="acme")
+    async def later():
+        pass
+
+    [message] = caplog.messages
+    assert re.search("no effect as a decorator of .*later", message)
+
+
+def test_a_subdomain_of_an_installed_host_is_not_limited_and_warns_once(client, make, caplog):
+    name, http = make(), httpx.Client(transport=OK)
+    with http, ratequeue.install({"https://api.test": name, "https://us.api.test/v1": name}, client=client, timeout=0):
+        for host in ("api.test", "us.api.test", "notapi.test", "test"):
+            http.get(f"https://{host}/")
+        ratequeue.wrap(http, make(), client=client).get("https://wrapped.api.test/")
+        assert caplog.messages == []
+        with client.acquire(name):
+            for host in ("eu.api.test", "EU.api.test.", "mtls.api.test"):
+                assert http.get(f"https://{host}/v1").status_code == 200
+    assert re.findall(r"requests to (\S+) are not limited", caplog.text) == ["eu.api.test", "mtls.api.test"]
+
+
+def test_only_the_warning_of_try_acquire_advises_a_test_for_none():
+    for owner in (ratequeue, ratequeue.aio):
+        with pytest.warns(RuntimeWarning, match=r"`with try_acquire\(\.\.\.\) as lease:`.*is not None"):
+            owner.try_acquire("r")
+        with pytest.warns(RuntimeWarning, match=r"\.open\(\)$"):
+            owner.acquire("r")
+
+
+def cancelled_before_its_start(client, name):
+    async def run():
+        task = asyncio.create_task(ratequeue.aio.acquire(name).open())
+        task.cancel()
+        await asyncio.wait([task])
+
+    asyncio.run(run())
+
+
+def after_a_rejection(client, name):
+    with contextlib.suppress(ratequeue.Rejected), contextlib.ExitStack() as stack:
+        for each in [client.acquire(name, timeout=0) for _ in range(3)]:
+            stack.enter_context(each)
+
+
+def after_an_invalid_acquire(client, name):
+    with contextlib.suppress(ratequeue.ConfigurationError), contextlib.ExitStack() as stack:
+        for each in [client.acquire(name, -1), client.acquire(name)]:
+            stack.enter_context(each)
+
+
+@pytest.mark.parametrize("run", [cancelled_before_its_start, after_a_rejection, after_an_invalid_acquire])
+def test_an_acquire_that_is_rightly_skipped_does_not_warn(run, client, make):
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        run(client, make())
+        gc.collect()
+    assert caught == []
+    with pytest.warns(RuntimeWarning, match="never entered"):
+        client.acquire("r")

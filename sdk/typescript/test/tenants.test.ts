@@ -1,0 +1,107 @@
+/** `{lane}` in resource names, and the warnings for a program that is not limited as its author thinks. */
+
+import assert from "node:assert/strict";
+import { type TestContext, test } from "node:test";
+import type { Fetch, Id } from "../src/index.js";
+import { conformance, connect, ONE_SLOT, startNode } from "./harness.js";
+
+const { url } = await startNode();
+const { placeholders } = conformance<{
+  placeholders: { template: string; lane?: Id; model?: string; name: string | null }[];
+}>("names.json");
+const API = "http://127.0.0.1:1/v1";
+const post = (model = "m") => ({ method: "POST", body: JSON.stringify({ model }) });
+const ok: Fetch = async () => Response.json({});
+
+async function withTemplate(t: TestContext, prefix: string) {
+  const connection = connect(t, url);
+  await connection.rq.templates.put(prefix, { ...ONE_SLOT, match: `${prefix}/*` });
+  return connection;
+}
+
+test("placeholders", async (t) => {
+  const { rq } = connect(t, url);
+  for (const { template, lane, model, name } of placeholders) {
+    if (name) await rq.resources.put(name, ONE_SLOT);
+    const held = async () => Response.json(name && (await rq.resources.stats(name)).held);
+    const response = await rq.fetch(template, { lane, fetch: held })(API, post(model));
+    const body = await response.json();
+    if (name) assert.equal(body, 1, name);
+    else assert.equal(response.status, 400, template);
+  }
+});
+
+test("a 429 pauses only its tenant, however the lane is given", async (t) => {
+  const { rq } = await withTemplate(t, "paused");
+  const throttle: Fetch = async () => new Response("", { status: 429, headers: { "retry-after": "60" } });
+  await (await rq.fetch("paused/{lane}", { lane: "a|b", fetch: throttle })(API)).text();
+
+  const limited = rq.fetch("paused/{lane}", { timeoutMs: 0, fetch: ok });
+  const outcome = async (response: Response) => {
+    await response.text();
+    return response.headers.get("ratequeue-error");
+  };
+  for (const [lane, expected] of [["a|b", "paused"] as const, ["c", null] as const]) {
+    assert.equal(await outcome(await rq.options({ lane }, () => limited(API))), expected);
+    assert.equal(await outcome(await limited(API, { headers: { "RateQueue-Lane": lane } })), expected);
+  }
+});
+
+test("an invalid lane does not let a request with an optional model pass", async (t) => {
+  const { rq } = await withTemplate(t, "optional");
+  const body = new FormData();
+  body.set("model", "m");
+  const limited = rq.fetch("optional/{lane}/{model}", { lane: "x".repeat(129), fetch: ok });
+  assert.equal((await limited(API, { method: "POST", body })).status, 400);
+});
+
+test("each tenant overflows on its own in a pool", async (t) => {
+  const { rq } = await withTemplate(t, "pool");
+  const deployments = {
+    "pool/a/{lane}/{model}": { baseURL: `${API}/a` },
+    "pool/b/{lane}": { baseURL: `${API}/b` },
+  };
+  const limited = rq.fetch(deployments, { timeoutMs: 0, fetch: async (to) => Response.json(String(to)) });
+  await using _ = await rq.acquire("pool/a/busy/m");
+  const sent = async (lane: string) =>
+    (await rq.options({ lane }, () => limited(`${API}/a/chat/completions`, post()))).json();
+  assert.equal(await sent("busy"), `${API}/b/chat/completions`);
+  assert.equal(await sent("idle"), `${API}/a/chat/completions`);
+});
+
+test("an acquire that lacks the enclosing lane or metadata warns once, and keeps its own", async (t) => {
+  const { rq, warnings } = await withTemplate(t, "ignored");
+  const options = { lane: "acme", metadata: { user: "ann" } };
+  await rq.options(options, async () => {
+    await rq.acquire("ignored/a", { lane: "default", metadata: { user: "bob" } }, () => {});
+    await (await rq.fetch("ignored/a", { fetch: ok })(API)).text();
+    assert.equal(warnings.length, 0);
+
+    await (await rq.tryAcquire("ignored/a", { lane: "acme", metadata: { job: "1" } }))?.release();
+    assert.equal(warnings.length, 1);
+    for (const name of ["ignored/a", "ignored/b"])
+      assert.equal(await rq.acquire(name, (lease) => lease.lane), "default");
+  });
+  const ignored = warnings.map((text) => /ignored\/a ignores the (\w+)/.exec(text)?.[1]);
+  assert.deepEqual(ignored, ["metadata", "lane"]);
+});
+
+test("a subdomain of an installed host is not limited, and warns once", async (t) => {
+  const { rq, warnings } = await withTemplate(t, "hosts");
+  // No request leaves the process.
+  t.mock.method(globalThis, "fetch", ok);
+  using _ = rq.install(
+    { "https://api.test": "hosts/a", "https://us.api.test/v1": "hosts/a" },
+    { timeoutMs: 0 },
+  );
+  for (const host of ["api.test", "us.api.test", "notapi.test", "test"])
+    await (await fetch(`https://${host}/`)).text();
+  await (await rq.fetch("hosts/b")("https://wrapped.api.test/")).text();
+  assert.equal(warnings.length, 0);
+
+  await using _full = await rq.acquire("hosts/a");
+  for (const host of ["eu.api.test", "EU.api.test.", "mtls.api.test"])
+    assert.equal((await fetch(`https://${host}/v1`)).status, 200);
+  const hosts = warnings.map((text) => /requests to (\S+) are not limited/.exec(text)?.[1]);
+  assert.deepEqual(hosts, ["eu.api.test", "mtls.api.test"]);
+});
