@@ -44,7 +44,7 @@ const VIEWS: [string, string, (page: Page) => Promise<void>][] = [
     async (page) => {
       await live(page);
       await expect(page.getByRole("region", { name: "Waiting leases" }).locator("tbody tr")).toHaveCount(2);
-      await expect(page.locator(".chart canvas")).toHaveCount(6);
+      await expect(page.locator(".chart canvas")).toHaveCount(7);
     },
   ],
   ["budget", "#/r/user-budget:default", (page) => expect(page.locator(".day-chart canvas")).toBeVisible()],

@@ -91,5 +91,6 @@ export async function snippet(page: Page, label: string): Promise<string> {
 
 /** Returns the curl code of a resource's page, after its environment. */
 export async function curlScript(page: Page): Promise<string> {
+  await page.getByText("A shell script with curl").click();
   return `${await snippet(page, "Environment")}\n${await snippet(page, "curl")}`;
 }

@@ -32,6 +32,10 @@ test("the Cluster page names a node whose disk hangs, until it recovers", async 
     const card = page.locator('[data-node="3"]');
     await expect(card).toContainText("Its disk hangs", { timeout: 20_000 });
     await expect(page.locator('[data-node="1"]')).not.toContainText("disk hangs");
+    await page.getByRole("link", { name: "Overview", exact: true }).click();
+    await expect(page.locator(".region.bad")).toContainText(/[1-3] unhealthy/);
+    await page.getByRole("link", { name: "Cluster" }).click();
+    await expect(card).toContainText("Its disk hangs");
 
     await rm(join(faults, "stalled"));
     await expect(card).not.toContainText("disk hangs", { timeout: 20_000 });

@@ -57,7 +57,18 @@ test("find last night's longest queue, after every node has restarted", async ({
     await button(page, "Longest queues").click();
     const dialog = page.getByRole("dialog");
     const time = new RegExp(`${hour}:00 to ${hour}:05$`);
-    await expect(dialog.locator("td")).toHaveText(["export", "us", time, "17", "render", "eu", time, "4"]);
+    await expect(dialog.locator("td")).toHaveText([
+      "export",
+      "us",
+      time,
+      "17",
+      "0",
+      "render",
+      "eu",
+      time,
+      "4",
+      "0",
+    ]);
     expect(await violations(page)).toEqual([]);
 
     await dialog.getByRole("link", { name: "export" }).click();

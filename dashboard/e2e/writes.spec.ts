@@ -172,3 +172,19 @@ test("a possible budget gets no unsafe control while other resources cannot be r
   await worker.acquire("team");
   await expect(page.getByLabel("Grants")).toBeVisible();
 });
+
+test("a rate with a price per request charges its budget for an ordinary acquire", async ({
+  page,
+  worker,
+  home,
+}) => {
+  await worker.put("maps-budget", spendPerMonth(1));
+  await page.goto(`${home}/#/new`);
+  await page.getByText("Such as 20 a minute").click();
+  await page.getByLabel("Name").fill("maps");
+  await page.getByLabel("Price per million requests").fill("5000");
+  await page.getByLabel("Budget to charge").fill("maps-budget");
+  await button(page, "Create").click();
+  await expect(page.locator(".done")).toContainText("maps was created");
+  expect(await worker.acquire("maps")).toMatchObject({ state: "held", spend: 5_000 });
+});

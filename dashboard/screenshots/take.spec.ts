@@ -4,10 +4,11 @@ import { resolve } from "node:path";
 import { expect, type Page, test } from "@playwright/test";
 import { live, resourceUrl, row } from "../e2e/fixtures.ts";
 import { Node } from "../e2e/node.ts";
+import { serveDist } from "../e2e/site.ts";
 
 const IMAGES = resolve(import.meta.dirname, "../../docs/images");
-/** The charts show one minute, and the gauges fill during the minute before it. */
-const LOAD_MS = 125_000;
+/** The gauges fill during the first minute. */
+const LOAD_MS = 75_000;
 /** The tenant with the backlog is rejected for a part of each minute. */
 const SLOW = { timeout: 60_000 };
 
@@ -22,13 +23,13 @@ async function overview(page: Page, home: string): Promise<void> {
 
 async function resource(page: Page, home: string): Promise<void> {
   await page.goto(resourceUrl(home, "openai-eu"));
-  await page.getByText("1 min", { exact: true }).click();
-  await expect(page.locator(".chart canvas")).toHaveCount(6);
+  await expect(page.locator(".chart canvas")).toHaveCount(7);
   await expect(page.getByTestId("blocks")).toContainText("lanes take turns", SLOW);
 }
 
 test("pictures", async ({ browser }) => {
   const demo = new Node(["cluster", "demo", "--http", "127.0.0.1:0"]);
+  const site = process.env.DASHBOARD_DIST ? await serveDist(() => demo.url, "") : null;
   try {
     await demo.ready();
     await new Promise((done) => setTimeout(done, LOAD_MS));
@@ -37,11 +38,12 @@ test("pictures", async ({ browser }) => {
       ["resource", 1106, resource],
     ] as const) {
       const page = await browser.newPage({ viewport: { width: 1280, height }, colorScheme: "light" });
-      await show(page, demo.url);
+      await show(page, site?.url ?? demo.url);
       await page.screenshot({ path: `${IMAGES}/${name}.png`, animations: "disabled" });
       await page.close();
     }
   } finally {
+    await site?.close();
     await demo.kill("SIGINT");
   }
 });

@@ -3,6 +3,7 @@ import { useEffect, useRef } from "preact/hooks";
 import { keyVersion } from "./api/client.ts";
 import { cluster } from "./live/cluster.ts";
 import { pageOf, type Route, route } from "./router.ts";
+import { KeyButton } from "./ui/key-button.tsx";
 import { KeyBanner, KeyDialog } from "./ui/key-dialog.tsx";
 import { LinkBadge, LostBanner, shownLink } from "./ui/link-badge.tsx";
 import { Outcome } from "./ui/outcome.tsx";
@@ -75,6 +76,7 @@ function Header({ view }: { view: Route["view"] }) {
         <span class="grow" />
         {cluster.value && <span class="cluster-name">{cluster.value.name}</span>}
         <LinkBadge />
+        <KeyButton />
         <ThemeSwitch />
       </div>
     </header>
@@ -98,7 +100,7 @@ function View({ of }: { of: Route }) {
     case "cluster":
       return <ClusterPage key={key} />;
     case "new":
-      return <CreatePage />;
+      return <CreatePage key={of.isTemplate} isTemplate={of.isTemplate} />;
     case "unknown":
       return (
         <Empty title="Page not found">
@@ -116,7 +118,7 @@ function title(of: Route): string {
     templates: "Templates",
     usage: "Usage",
     cluster: "Cluster",
-    new: "New resource",
+    new: "New",
     unknown: "Not found",
   };
   return `${"name" in of ? textOf(of.name) : names[of.view]} · RateQueue`;

@@ -1,5 +1,6 @@
 import { render } from "preact";
 import { App } from "./app.tsx";
+import { watchKey } from "./live/key.ts";
 import { startTicker } from "./live/ticker.ts";
 import { startRouter } from "./router.ts";
 import { startTheme } from "./ui/theme.ts";
@@ -14,6 +15,7 @@ import "./styles/cluster.css";
 startTheme();
 startRouter();
 startTicker();
+watchKey();
 
 const root = document.getElementById("app");
 if (root) render(<App />, root);

@@ -2,32 +2,34 @@
 
 import { signal } from "@preact/signals";
 import { query } from "./api/client.ts";
+import { type ChartQuery, chartSearch, parseChartQuery } from "./words/chart-query.ts";
 import { escapeBidi } from "./words/escape.ts";
 import { parseUsageQuery, type UsageQuery } from "./words/usage-query.ts";
 
 export type Route =
   | { view: "overview" }
-  | { view: "resource"; name: string }
+  | { view: "resource"; name: string; charts: ChartQuery }
   | { view: "templates" }
   | { view: "template"; name: string }
   | { view: "usage"; query: UsageQuery }
   | { view: "cluster" }
-  | { view: "new" }
+  | { view: "new"; isTemplate: boolean }
   | { view: "unknown"; path: string };
 
 export function parseRoute(hash: string): Route {
   const path = hash.replace(/^#/, "").replace(/\?.*$/, "") || "/";
+  const search = hash.replace(/^[^?]*/, "");
   if (path === "/") return { view: "overview" };
   if (path === "/cluster") return { view: "cluster" };
-  if (path === "/usage") return { view: "usage", query: parseUsageQuery(hash.replace(/^[^?]*/, "")) };
-  if (path === "/new") return { view: "new" };
+  if (path === "/usage") return { view: "usage", query: parseUsageQuery(search) };
+  if (path === "/new") return { view: "new", isTemplate: search === "?template" };
   if (path === "/templates") return { view: "templates" };
   if (/^\/[rt]\/./.test(path)) {
     try {
-      return {
-        view: path[1] === "r" ? "resource" : "template",
-        name: escapeBidi(decodeURIComponent(path.slice(3))),
-      };
+      const name = escapeBidi(decodeURIComponent(path.slice(3)));
+      return path[1] === "r"
+        ? { view: "resource", name, charts: parseChartQuery(search) }
+        : { view: "template", name };
     } catch {
       return { view: "unknown", path };
     }
@@ -37,6 +39,10 @@ export function parseRoute(hash: string): Route {
 
 export function resourceHref(name: string): string {
   return `#/r/${encodeURIComponent(name)}`;
+}
+
+export function chartsHref(name: string, of: ChartQuery): string {
+  return resourceHref(name) + chartSearch(of);
 }
 
 export function templateHref(name: string): string {

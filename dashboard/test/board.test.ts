@@ -148,7 +148,11 @@ test("a budget with regional copies is global, and counts each rejection of any 
 
 test("routes take any name back as it was", () => {
   for (const name of ["a", "azure/gpt-4.1", "x[1]:y@z=~+-", "%2F?#"]) {
-    expect(parseRoute(resourceHref(name))).toEqual({ view: "resource", name });
+    expect(parseRoute(resourceHref(name))).toEqual({
+      view: "resource",
+      name,
+      charts: { range: "", zoom: null },
+    });
   }
   expect(parseRoute("")).toEqual({ view: "overview" });
   expect(parseRoute("#/r/%").view).toBe("unknown");

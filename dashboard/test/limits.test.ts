@@ -111,7 +111,11 @@ test("the form's presets match the shared cases", () => {
     if (!shape) throw new Error(`no preset ${preset}`);
     const given = quotas as unknown as Record<string, number>;
     const values = Object.fromEntries(shape.fields.map(({ key }) => [key, String(given[key] ?? "")]));
-    expect(make(shape, { ...EMPTY_DRAFT, name: "a", values })).toEqual({ body: resource, errors: {} });
+    expect(make(shape, { ...EMPTY_DRAFT, name: "a", values })).toEqual({
+      name: "a",
+      body: resource,
+      errors: {},
+    });
   }
 });
 

@@ -47,6 +47,12 @@ export function giveKey(given: string): void {
   keyVersion.value += 1;
 }
 
+/** Forgets the key. The reload discards everything that the page has read with it. */
+export function signOut(): void {
+  session()?.removeItem(KEY);
+  location.reload();
+}
+
 export function hasKey(): boolean {
   return key !== null;
 }

@@ -1,18 +1,21 @@
+import { patternsOf } from "../words/scopes.ts";
 import { ApiError, get, hasKey } from "./client.ts";
 import type { KeyView } from "./types.ts";
 
-/** Returns the name patterns that the API key may read, or null if it may read everything. */
-export async function readScope(signal: AbortSignal): Promise<string[] | null> {
+/** Describes the API key in use. Returns null if there is none, or if the node does not require one. */
+export async function readKey(signal?: AbortSignal): Promise<KeyView | null> {
   if (!hasKey()) return null;
   try {
-    const { scopes } = await get<KeyView>("/v1/keys/self", signal);
-    const patterns = scopes
-      .filter(({ action }) => action === "read")
-      .flatMap(({ resources }) => (resources?.length ? resources : ["*"]));
-    return patterns.includes("*") ? null : patterns;
+    return await get<KeyView>("/v1/keys/self", signal);
   } catch (failure) {
-    // A node that does not require keys responds with 404.
     if (failure instanceof ApiError && failure.status === 404) return null;
     throw failure;
   }
+}
+
+/** Returns the name patterns that the API key may read, or null if it may read everything. */
+export async function readScope(signal: AbortSignal): Promise<string[] | null> {
+  const key = await readKey(signal);
+  const patterns = key ? patternsOf(key, "read") : ["*"];
+  return patterns.includes("*") ? null : patterns;
 }

@@ -24,6 +24,8 @@ export type Resource = With<
   { queue: Queue; feedback?: Feedback; lanes?: Record<string, Lane>; template?: string }
 >;
 export type Template = Resource & Pick<Schemas["TemplateView"], "match" | "instances">;
+export type TemplateStats = Schemas["TemplateStats"];
+export type InstanceStats = Schemas["InstanceStats"];
 export type LimitStats = With<Schemas["LimitStats"], { capacity?: number | undefined; pace_cause?: string }>;
 export type Head = Schemas["QueueHead"];
 export type ResourceStats = With<
@@ -33,6 +35,7 @@ export type ResourceStats = With<
 export type Lease = Schemas["Lease"];
 export type DailyUsage = Schemas["DailyUsage"];
 export type KeyView = Schemas["KeyView"];
+export type KeyAction = Schemas["KeyAction"];
 export type Series = Schemas["ResourceSeries"];
 export type Column = Series["held"];
 export type StatsRange = Schemas["StatsSeries"];

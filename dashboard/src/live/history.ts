@@ -4,26 +4,8 @@ import { signal } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
 import { failureWords, get, query } from "../api/client.ts";
 import type { Column, Series, StatsRange } from "../api/types.ts";
+import { isLong, type Range, rangeOf, type Span } from "../words/chart-query.ts";
 import { clock } from "./clock.ts";
-
-/** The last bucket of these ranges is still open, so they are reloaded and not extended. */
-export const LONG_RANGES = [
-  { value: "24h", label: "24 h" },
-  { value: "7d", label: "7 d" },
-  { value: "30d", label: "30 d" },
-] as const;
-export const RANGES = [
-  { value: "1m", label: "1 min" },
-  { value: "5m", label: "5 min" },
-  { value: "15m", label: "15 min" },
-  { value: "1h", label: "1 h" },
-  { value: "6h", label: "6 h" },
-  ...LONG_RANGES,
-] as const;
-export type Range = (typeof RANGES)[number]["value"];
-
-/** The range of the charts, which is kept for the next resource. */
-export const chartRange = signal<Range>("5m");
 
 const POLL_MS_MIN = 2_000;
 const POLL_MS_MAX = 30_000;
@@ -47,6 +29,15 @@ export function startsLate({ series, stepMs, endMs, sinceMs }: History): boolean
   return sinceMs > endMs - series.queue_depth.length * stepMs;
 }
 
+/** Returns the start of the first recorded bucket that ends after `fromMs`, or Infinity. */
+function recordedFrom(history: History | null, fromMs: number): number {
+  if (!history) return Infinity;
+  const { series, stepMs, endMs } = history;
+  const startMs = endMs - series.granted.length * stepMs;
+  const first = series.granted.findIndex((n, i) => n !== null && startMs + (i + 1) * stepMs > fromMs);
+  return first < 0 ? Infinity : startMs + first * stepMs;
+}
+
 function joinColumn(old: Column, fresh: Column, length: number): Column {
   const joined = fresh.length >= length ? fresh : [...old, ...fresh];
   return joined.slice(-length);
@@ -59,6 +50,7 @@ const COLUMNS = [
   "released",
   "rejected",
   "rejected_as_budget",
+  "timed_out",
   "expired",
   "wait_p50_ms",
   "wait_p99_ms",
@@ -100,7 +92,7 @@ class HistoryReader {
 
   constructor(
     readonly name: string,
-    readonly range: Range,
+    readonly period: Range | Span,
     readonly region: string | undefined,
   ) {}
 
@@ -115,6 +107,10 @@ class HistoryReader {
 
   async #round(): Promise<void> {
     if (!document.hidden) await this.#read().catch((error: unknown) => this.#fail(error));
+    const { period } = this;
+    const shown = this.history.value;
+    // A period in the past no longer changes.
+    if (typeof period !== "string" && shown && period.toMs + shown.stepMs < (shown.sampledMs ?? 0)) return;
     const delay = Math.min(POLL_MS_MAX, Math.max(POLL_MS_MIN, this.history.value?.stepMs ?? 0));
     if (!this.#stop.signal.aborted) this.#timer = setTimeout(() => void this.#round(), delay);
   }
@@ -124,21 +120,39 @@ class HistoryReader {
   }
 
   async #read(): Promise<void> {
-    const old = LONG_RANGES.some(({ value }) => value === this.range) ? null : this.history.value;
-    const fresh = await this.#fetch(old?.endMs ?? null);
+    const { period } = this;
+    const fresh = await (typeof period === "string" ? this.#readRange(period) : this.#readSpan(period));
     this.error.value = null;
     this.unknown.value = fresh === null;
-    if (!fresh) return;
-    if (fresh.series.queue_depth.length === 0) return;
-
-    const joined = old ? join(old, fresh, old.series.queue_depth.length) : fresh;
-    // Reload everything after a gap, which a long-hidden tab or a different node can cause.
-    this.history.value = joined ?? (await this.#fetch(null));
+    if (fresh?.series.queue_depth.length) this.history.value = fresh;
   }
 
-  async #fetch(afterMs: number | null): Promise<History | null> {
+  async #readRange(range: Range): Promise<History | null> {
+    const old = isLong(range) ? null : this.history.value;
+    const fresh = await this.#fetch(range, old?.endMs);
+    if (!old || !fresh?.series.queue_depth.length) return fresh;
+    // Reload everything after a gap, which a long-hidden tab or a different node can cause.
+    return join(old, fresh, old.series.queue_depth.length) ?? this.#fetch(range);
+  }
+
+  /** Reads the shortest buckets that the node has for a span. */
+  async #readSpan(span: Span): Promise<History | null> {
+    const range = rangeOf(span, clock.now());
+    const fine = await this.#fetch(range);
+    // The first response corrects the clock, if that of the browser is wrong.
+    const corrected = rangeOf(span, clock.now());
+    const history = corrected === range ? fine : await this.#fetch(corrected);
+    const fromMs = recordedFrom(history, span.fromMs);
+    if (isLong(corrected) || fromMs <= span.fromMs) return history;
+    // Only the long ranges outlast a restart of the node, or the eviction of an instance.
+    const coarse = await this.#fetch("24h");
+    const hasMore = coarse && recordedFrom(coarse, span.fromMs) + coarse.stepMs <= fromMs;
+    return hasMore || fromMs >= span.toMs ? (coarse ?? history) : history;
+  }
+
+  async #fetch(range: Range, afterMs?: number): Promise<History | null> {
     const path = `/v1/stats${query({
-      range: this.range,
+      range,
       resource: [this.name],
       region: this.region,
       after_ms: afterMs,
@@ -151,8 +165,11 @@ class HistoryReader {
 }
 
 /** Follows the history of a resource while the component is mounted. */
-export function useHistory(name: string, range: Range, region: string | undefined): HistoryReader {
-  const reader = useMemo(() => new HistoryReader(name, range, region), [name, range, region]);
+export function useHistory(name: string, period: Range | Span, region: string | undefined): HistoryReader {
+  const reader = useMemo(
+    () => new HistoryReader(name, period, region),
+    [name, JSON.stringify(period), region],
+  );
   useEffect(() => {
     reader.start();
     return () => reader.close();

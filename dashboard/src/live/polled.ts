@@ -44,7 +44,7 @@ export function usePolled<T>(
 }
 
 /** Polls a list, which is empty if the node lacks the route or rejects the request. */
-export function useOptionalList<T>(path: string): T[] {
+export function useOptionalList<T>(path: string, everyMs = POLL_MS): T[] {
   const read = async (signal: AbortSignal) => {
     try {
       return (await get<{ items: T[] }>(path, signal)).items;
@@ -53,5 +53,5 @@ export function useOptionalList<T>(path: string): T[] {
       throw failure;
     }
   };
-  return usePolled(read, [path]).value ?? [];
+  return usePolled(read, [path], everyMs).value ?? [];
 }

@@ -1,26 +1,39 @@
 // Turns the buckets of a history into the points of its charts, and finds its gaps and peaks.
 
 import type { Column } from "../api/types.ts";
+import type { Span } from "../words/chart-query.ts";
 import { binEnds, binSize, bins, type Fold, trailing } from "./bins.ts";
 import type { History } from "./history.ts";
 
 /** A line needs a few points. */
 const BUCKETS_MIN = 30;
+/** A zoom stops at this number of buckets. */
+const ZOOMED_MIN = 5;
 /** Rates are averaged over at least this time, as in the overview. */
 const RATE_MS = 10_000;
-
-export interface Span {
-  fromMs: number;
-  toMs: number;
-}
 
 export interface Peak extends Span {
   value: number;
 }
 
+/** Returns the first bucket to show, and the one after the last. They are equal if the zoom misses the history. */
+function shownBuckets({ series, stepMs, endMs, sinceMs }: History, zoom: Span | null): [number, number] {
+  const { length } = series.queue_depth;
+  const at = (ms: number) => Math.max(0, Math.min(length, length - (endMs - ms) / stepMs));
+  if (!zoom) return [Math.max(0, Math.min(Math.floor(at(sinceMs)), length - BUCKETS_MIN)), length];
+
+  const [first, end] = [Math.floor(at(zoom.fromMs)), Math.ceil(at(zoom.toMs))];
+  const lacking = ZOOMED_MIN - (end - first);
+  if (first === end || lacking <= 0) return [first, end];
+  const earlier = Math.max(0, Math.min(first - Math.ceil(lacking / 2), length - ZOOMED_MIN));
+  return [earlier, Math.min(length, earlier + ZOOMED_MIN)];
+}
+
 export class Timeline {
   /** The number of buckets shown. The charts start where the node's history does. */
   readonly #length: number;
+  /** The index of the first shown bucket in the series. */
+  readonly #first: number;
   /** The number of buckets in a point. */
   readonly #size: number;
   /** The index of the first shown bucket since the epoch. */
@@ -28,12 +41,16 @@ export class Timeline {
   /** The recorded seconds of each bucket. */
   readonly #seconds: Column;
 
-  constructor(readonly history: History) {
-    const { series, stepMs, endMs, sinceMs } = history;
-    const known = Math.ceil((endMs - sinceMs) / stepMs);
-    this.#length = Math.min(series.queue_depth.length, Math.max(known, BUCKETS_MIN));
+  constructor(
+    readonly history: History,
+    zoom: Span | null = null,
+  ) {
+    const { series, stepMs, endMs } = history;
+    const [first, end] = shownBuckets(history, zoom);
+    this.#first = first;
+    this.#length = end - first;
     this.#size = binSize(this.#length);
-    this.#start = Math.round(endMs / stepMs) - this.#length;
+    this.#start = Math.round(endMs / stepMs) - series.queue_depth.length + first;
     this.#seconds = series.granted.map((n, i) =>
       n === null ? null : (series.recorded_s?.[i] ?? stepMs / 1_000),
     );
@@ -44,12 +61,35 @@ export class Timeline {
     return binEnds(this.#length, this.#size, this.#start, this.history.stepMs);
   }
 
+  /** The time that the shown buckets cover. */
+  get span(): Span {
+    const { fromMs } = this.#span(this.#first);
+    return { fromMs, toMs: fromMs + this.#length * this.history.stepMs };
+  }
+
+  get canZoomIn(): boolean {
+    return this.#length > ZOOMED_MIN;
+  }
+
   get pointMs(): number {
     return this.#size * this.history.stepMs;
   }
 
   points(column: Column, how: Fold): Column {
-    return bins(column.slice(-this.#length), this.#size, this.#start, how);
+    return bins(this.#shown(column), this.#size, this.#start, how);
+  }
+
+  total(column: Column): number {
+    return this.#shown(column).reduce<number>((sum, n) => sum + (n ?? 0), 0);
+  }
+
+  /** Returns the time from the first to the last shown bucket with a count. Null if none has one. */
+  extent(column: Column): Span | null {
+    const shown = this.#shown(column);
+    const first = shown.findIndex(Boolean);
+    if (first < 0) return null;
+    const { toMs } = this.#span(this.#first + shown.findLastIndex(Boolean));
+    return { fromMs: this.#span(this.#first + first).fromMs, toMs };
   }
 
   /** Divides counts by the recorded time, so that a partly recorded bucket does not look like a dip. */
@@ -59,10 +99,10 @@ export class Timeline {
     return sums.map((sum, i) => (sum === null || !seconds[i] ? null : (sum * perSeconds) / seconds[i]));
   }
 
-  /** Returns the latest bucket with the highest value of these columns. Null if none is above 0. */
+  /** Returns the latest shown bucket with the highest value of these columns. Null if none is above 0. */
   peak(...columns: Column[]): Peak | null {
     let peak: Peak | null = null;
-    for (const i of this.#seconds.keys()) {
+    for (let i = this.#first; i < this.#first + this.#length; i++) {
       const value = Math.max(0, ...columns.map((column) => column[i] ?? 0));
       if (value > 0 && value >= (peak?.value ?? 0)) peak = { value, ...this.#span(i) };
     }
@@ -80,7 +120,12 @@ export class Timeline {
       if (before?.toMs === span.fromMs) before.toMs = span.toMs;
       else gaps.push(span);
     }
-    return gaps;
+    const { fromMs, toMs } = this.span;
+    return gaps.filter((gap) => gap.toMs > fromMs && gap.fromMs < toMs);
+  }
+
+  #shown(column: Column): Column {
+    return column.slice(this.#first, this.#first + this.#length);
   }
 
   #span(bucket: number): Span {

@@ -4,8 +4,10 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import type { Column } from "../api/types.ts";
 import { isolated } from "../live/bins.ts";
-import type { Peak, Span } from "../live/timeline.ts";
+import type { Peak } from "../live/timeline.ts";
+import type { Span } from "../words/chart-query.ts";
 import { interval, moment, tickTime } from "../words/format.ts";
+import { selectByDrag } from "./drag.ts";
 import { type ColorName, faint, palette } from "./palette.ts";
 import { paletteVersion } from "./theme.ts";
 
@@ -29,9 +31,16 @@ export interface ChartProps {
   format: (value: number | null | undefined) => string;
   /** The lower bound for the top of the y axis. */
   floor: number;
+  onZoom: (span: Span) => void;
 }
 
-const HEIGHT = 130;
+const HEIGHT = 150;
+/** The seconds between time labels. The steps are close together, so that a narrow chart has several labels. */
+const LABEL_STEPS = [
+  ...[1, 2, 5, 10, 15, 30],
+  ...[1, 2, 5, 10, 15, 30].map((minutes) => minutes * 60),
+  ...[1, 2, 3, 6, 12, 24, 48, 120, 240].map((hours) => hours * 3_600),
+];
 
 export function axisStyle(): uPlot.Axis {
   const colors = palette();
@@ -62,7 +71,8 @@ function axisWidth(_chart: uPlot, labels: string[] | null): number {
 
 function shade(chart: uPlot, gaps: Span[]): void {
   const { ctx, bbox } = chart;
-  const x = (ms: number) => Math.max(bbox.left, chart.valToPos(ms / 1_000, "x", true));
+  const x = (ms: number) =>
+    Math.min(bbox.left + bbox.width, Math.max(bbox.left, chart.valToPos(ms / 1_000, "x", true)));
   ctx.save();
   ctx.fillStyle = faint(palette()["text-3"], 0.15);
   for (const { fromMs, toMs } of gaps)
@@ -94,7 +104,9 @@ function options(
         ...axis,
         grid: { show: false },
         space: 64,
-        size: 24,
+        incrs: LABEL_STEPS,
+        size: 28,
+        gap: 9,
         values: (_self, splits) => splits.map((second) => tickTime(second * 1_000)),
       },
       { ...axis, size: axisWidth, space: 34, values: (_self, splits) => splits.map(props.format) },
@@ -150,6 +162,7 @@ export function Chart(props: ChartProps) {
     if (!parent) return;
     const chart = new uPlot(options(latest, parent.clientWidth, setCursor), data(times, lines), parent);
     plot.current = chart;
+    selectByDrag(chart, (span) => latest.current.onZoom(span));
     return fitWidth(chart, parent);
   }, [shape]);
 
@@ -159,7 +172,7 @@ export function Chart(props: ChartProps) {
 
   const at = cursor !== null && cursor < times.length ? cursor : null;
   const said = lines.map(
-    (line) => `${line.label}: now ${format(newest(line.values))}, most ${format(highest(line.values))}`,
+    (line) => `${line.label}: last ${format(newest(line.values))}, most ${format(highest(line.values))}`,
   );
   return (
     <figure class="chart" role="group" aria-label={props.title}>

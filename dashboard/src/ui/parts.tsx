@@ -46,6 +46,11 @@ export function Words({ of }: { of: Sentence }) {
   return <>{of.map((piece, i) => (typeof piece === "string" ? piece : <code key={i}>{piece.code}</code>))}</>;
 }
 
+/** Returns the attributes that disable a button for a reason. Without a reason, there are none. */
+export function disabledBy(reason: string): { disabled?: true; title?: string } {
+  return reason ? { disabled: true, title: reason } : {};
+}
+
 export function Empty({ title, children }: { title: string; children?: ComponentChildren }) {
   return (
     <div class="empty">
@@ -107,7 +112,8 @@ export interface Choice<T extends string> {
 interface SegmentsProps<T extends string> {
   name: string;
   label: string;
-  value: T;
+  /** Null selects nothing. */
+  value: T | null;
   choices: readonly Choice<T>[];
   onChange: (value: T) => void;
 }

@@ -119,6 +119,20 @@ export function interval(fromMs: number, toMs: number): string {
   return `${moment(fromMs).slice(0, -3)} to ${moment(toMs, fromMs).slice(0, -3)}`;
 }
 
+/** Names the browser's time zone, with its offset at a time: `Europe/Berlin (UTC+1)`, or `UTC`. */
+export function zoneName(ms: number): string {
+  const format = new Intl.DateTimeFormat("en", { timeZoneName: "shortOffset" });
+  const { timeZone } = format.resolvedOptions();
+  const offset = format.formatToParts(ms).find(({ type }) => type === "timeZoneName")?.value ?? "";
+  return timeZone === "UTC" ? timeZone : `${timeZone} (${offset.replace("GMT", "UTC")})`;
+}
+
+/** Like `interval`, but always with both ends, and with seconds unless both are whole minutes. */
+export function period(fromMs: number, toMs: number): string {
+  if (fromMs % 60_000 === 0 && toMs % 60_000 === 0) return interval(fromMs, toMs);
+  return `${moment(fromMs)} to ${moment(toMs, fromMs)}`;
+}
+
 /** Labels a tick of a time axis: `14:02:10`, `14:02`, or `Mar 3` at midnight. */
 export function tickTime(ms: number): string {
   const text = clockTime(ms);

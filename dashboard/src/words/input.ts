@@ -65,6 +65,13 @@ export function parseMoney(text: string): Parsed {
   return value > AMOUNT_MAX ? { error: `The maximum is ${money(AMOUNT_MAX)}.` } : { value: Number(value) };
 }
 
+/** Like `parseMoney`, but a price can be 0. */
+export function parsePrice(text: string): Parsed {
+  if (/^0+(\.0+)?$/.test(normalize(text))) return { value: 0 };
+  const price = parseMoney(text);
+  return price.error ? { error: "Enter a price with up to six decimals, such as 2.50, or 0." } : price;
+}
+
 /** Parses a duration such as `60 s`, `1.5s`, `1h30m` or `2 min 5 s` into milliseconds. */
 export function parseDuration(text: string): Parsed {
   const typed = normalize(text);

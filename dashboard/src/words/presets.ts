@@ -15,6 +15,8 @@ export interface Preset {
 }
 
 export interface Definition {
+  /** The pattern, if this is a template. */
+  match?: string;
   limits: Record<string, Limit>;
   feedback?: Feedback;
   usage_days?: number;

@@ -1,8 +1,8 @@
 // The common shapes of a resource, and pure functions that turn a form into a definition.
 
-import type { Feedback, Grants, Limit } from "../api/types.ts";
+import type { Feedback, Grants, Limit, Period } from "../api/types.ts";
 import { canHaveCopies } from "./copies.ts";
-import { parseAmount, parseDuration } from "./input.ts";
+import { parseAmount, parseDuration, parseMoney, parsePrice } from "./input.ts";
 import { PERIODS } from "./limits.ts";
 import { isEncoded, nameOf } from "./names.ts";
 import { PRESETS, type Preset, presetFallback, presetLimits } from "./presets.ts";
@@ -14,6 +14,7 @@ export interface ShapeField {
   hint: string;
   optional?: boolean;
   isDuration?: boolean;
+  isMoney?: boolean;
 }
 
 export interface Shape {
@@ -23,7 +24,9 @@ export interface Shape {
   name: string;
   fields: ShapeField[];
   settings?: Preset["settings"];
-  limits: (values: Record<string, number>) => Record<string, Limit>;
+  /** A budget has a period, and no queue, prices or budget of its own. */
+  isBudget?: boolean;
+  limits: (values: Record<string, number>, period?: Period) => Record<string, Limit>;
 }
 
 const QUOTAS: Record<string, { label: string; value: string }> = {
@@ -51,6 +54,20 @@ const PROVIDERS = Object.entries(PRESETS).map(
     limits: (values) => presetLimits(preset, values),
   }),
 );
+
+export const BUDGET_SHAPE: Shape = {
+  id: "budget",
+  title: "Budget",
+  text: "A cap on spend, such as 100 a month",
+  name: "tenant:*",
+  isBudget: true,
+  fields: [
+    { key: "cap", label: "Cap", value: "100", hint: "In currency, such as 100 or 2.50.", isMoney: true },
+  ],
+  limits: (values, period = "month") => ({
+    [`spend_per_${period}`]: { kind: "rate", quota: values.cap ?? 1, period, cost: "spend" },
+  }),
+};
 
 export const SHAPES: readonly Shape[] = [
   ...PROVIDERS,
@@ -108,6 +125,7 @@ export const SHAPES: readonly Shape[] = [
       },
     }),
   },
+  BUDGET_SHAPE,
 ];
 
 export const FIRST_SHAPE = SHAPES[0] as Shape;
@@ -119,8 +137,36 @@ export function nameError(name: string): string {
   return isEncoded(name) ? "" : "Percent-encode the whole name if it has %, *, or outer or invisible spaces.";
 }
 
+/** Returns the pattern of a template if the text ends with `*`, and otherwise the name of a resource. */
+export function patternOf(text: string): string {
+  return text.endsWith("*") ? `${nameOf(text.slice(0, -1))}*` : nameOf(text);
+}
+
+function patternError(pattern: string): string {
+  const prefix = pattern.replace(/\*$/, "");
+  if (prefix.includes("*")) return "A template's pattern has one *, at its end. In a name, write * as %2A.";
+  return pattern === "*" ? "" : nameError(prefix);
+}
+
+/** Returns the prices that a shape offers, with their labels. */
+export function priceFields(shape: Shape): [key: string, label: string][] {
+  if (shape.isBudget) return [];
+  if (!shape.settings) return [["one", "Price per million requests"]];
+  return [
+    ["input", "Input price"],
+    ["output", "Output price"],
+    ["cache_read", "Cached input price"],
+  ];
+}
+
 export interface Draft {
+  /** A name, or the pattern of a template. */
   name: string;
+  /** The name of the template. Defaults to the pattern's prefix. */
+  template?: string;
+  period?: Period;
+  prices?: Record<string, string>;
+  budget?: string;
   placement: string;
   values: Record<string, string>;
   maxWait: string;
@@ -138,7 +184,10 @@ export const EMPTY_DRAFT: Draft = {
 };
 
 export interface Made {
+  /** The name of the resource or the template. */
+  name: string;
   body: {
+    match?: string;
     placement?: string;
     grants?: Grants;
     limits: Record<string, Limit>;
@@ -146,33 +195,66 @@ export interface Made {
     feedback?: Feedback;
     usage_days?: number;
     regional_copies?: boolean;
+    prices?: Record<string, number>;
+    budgets?: string[];
   };
   errors: Record<string, string>;
 }
 
 /** Returns null if the shape has no rate limit, and so nothing to adapt. */
 export function adaptiveOf(shape: Shape, draft: Draft): boolean | null {
-  if (!Object.values(shape.limits({})).some((limit) => limit.kind === "rate")) return null;
+  if (shape.isBudget || !Object.values(shape.limits({})).some((limit) => limit.kind === "rate")) return null;
   return draft.adaptive ?? shape.settings !== undefined;
+}
+
+/** Returns the prices and the budget of a form, and adds their errors to `errors`. */
+function accountingOf(shape: Shape, draft: Draft, errors: Made["errors"]): Partial<Made["body"]> {
+  const fields = priceFields(shape).map(([key]) => [key, draft.prices?.[key]?.trim() ?? ""] as const);
+  const prices: Record<string, number> = {};
+  const isPriced = fields.some(([, text]) => text);
+  // A load with an unpriced dimension is rejected. Only cached input has a default.
+  for (const [key, text] of isPriced ? fields : []) {
+    if (key === "cache_read" && !text) continue;
+    const price = parsePrice(text);
+    if (price.error === undefined) prices[key] = price.value;
+    else errors[`price.${key}`] = price.error;
+  }
+  // A request has a load of 1 by default, which needs a price too.
+  if ("one" in prices) prices.load = 0;
+
+  const budget = draft.budget?.trim() ?? "";
+  if (budget.endsWith("*"))
+    errors.budget = `To charge each lane's own budget, enter ${budget.slice(0, -1)}{lane}.`;
+  const entry = budget.replace(/^[^{]*/, nameOf);
+  return { ...(isPriced && { prices }), ...(budget && { budgets: [entry] }) };
 }
 
 /** Returns the request that a form describes, and the errors by field. */
 export function make(shape: Shape, draft: Draft): Made {
   const errors: Record<string, string> = {};
-  const wrong = nameError(nameOf(draft.name));
-  if (wrong) errors.name = wrong;
+  const pattern = patternOf(draft.name);
+  const isTemplate = pattern.endsWith("*");
+  const name = isTemplate
+    ? nameOf(draft.template ?? "") || pattern.replace(/[:/._-]*\*$/, "") || "all"
+    : pattern;
+  if (patternError(pattern)) errors.name = patternError(pattern);
+  else if (nameError(name)) errors.template = nameError(name);
 
   const values: Record<string, number> = {};
   for (const field of shape.fields) {
     const text = draft.values[field.key] ?? field.value;
     if (field.optional && text.trim() === "") continue;
-    const amount = (field.isDuration ? parseDuration : parseAmount)(text);
+    const amount = (field.isDuration ? parseDuration : field.isMoney ? parseMoney : parseAmount)(text);
     if (amount.error !== undefined) errors[field.key] = amount.error;
     else if (amount.value === 0) errors[field.key] = "The minimum is 1 ms.";
     else values[field.key] = amount.value;
   }
 
-  let body: Made["body"] = { limits: shape.limits(values), ...shape.settings };
+  let body: Made["body"] = {
+    ...(isTemplate && { match: pattern }),
+    limits: shape.limits(values, draft.period),
+    ...shape.settings,
+  };
   if (adaptiveOf(shape, draft)) {
     body.feedback = { ...body.feedback, adaptive: true };
   } else {
@@ -182,11 +264,14 @@ export function make(shape: Shape, draft: Draft): Made {
     else body = { ...body, ...fallback };
   }
   if (draft.placement) body.placement = draft.placement;
-  // A cluster below the feature level of fast grants may reject the field, so the default is left out.
-  if (draft.grants === "fast") body.grants = draft.grants;
-  if (draft.copies && canHaveCopies(body)) body.regional_copies = true;
-  const wait = parseDuration(draft.maxWait);
-  if (wait.error !== undefined) errors.maxWait = wait.error;
-  else body.queue = { ...body.queue, max_wait_ms: wait.value };
-  return { body, errors };
+  if (!shape.isBudget) {
+    body = { ...body, ...accountingOf(shape, draft, errors) };
+    // A cluster below the feature level of fast grants may reject the field, so the default is left out.
+    if (draft.grants === "fast") body.grants = draft.grants;
+    const wait = parseDuration(draft.maxWait);
+    if (wait.error !== undefined) errors.maxWait = wait.error;
+    else body.queue = { ...body.queue, max_wait_ms: wait.value };
+  }
+  if ((draft.copies ?? shape.isBudget) && canHaveCopies(body)) body.regional_copies = true;
+  return { name, body, errors };
 }

@@ -25,5 +25,6 @@ export function burstWords(name: string, limit: Limit, now: LimitStats): string 
   const burst = capacity(now, limit);
   if (limit.algorithm !== "token_bucket" || (used === now.used && most === burst)) return "";
   const units = unitsOf(name, limit);
-  return `${units(now.remaining)} of a burst of ${units(burst)} can be granted now.`;
+  const excess = used > most ? " A window can exceed the quota by up to the burst." : "";
+  return `${units(now.remaining)} of a burst of ${units(burst)} can be granted now.${excess}`;
 }

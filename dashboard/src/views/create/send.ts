@@ -1,22 +1,22 @@
-// Creates a resource, and falls back if the cluster does not support adaptive resources and daily usage.
+// Creates a resource or a template, and falls back if the cluster does not support adaptive resources and daily usage.
 
-import { ApiError, resourcePath } from "../../api/client.ts";
+import { ApiError, resourcePath, templatePath } from "../../api/client.ts";
 import type { Resource } from "../../api/types.ts";
 import { write } from "../../live/outcome.ts";
-import { resourceHref } from "../../router.ts";
+import { resourceHref, templateHref } from "../../router.ts";
 import { textOf } from "../../words/names.ts";
 import { type Definition, presetFallback } from "../../words/presets.ts";
 
 const NEEDED = "RateQueue 0.3.0 at feature level 5";
 
 function put(name: string, body: Definition, warning?: string): Promise<void> {
-  return write<Resource>(resourcePath(name), {
+  return write<Resource>((body.match ? templatePath : resourcePath)(name), {
     method: "PUT",
     body,
     version: 0,
     message: ({ placement }) => `${textOf(name)} was created, with the placement ${placement}.`,
     warning,
-    href: resourceHref(name),
+    href: (body.match ? templateHref : resourceHref)(name),
   });
 }
 
@@ -27,7 +27,7 @@ function lacksFeature({ problem }: ApiError): boolean {
   );
 }
 
-/** Creates the resource, and opens its page. */
+/** Creates the resource or the template, and opens its page. */
 export async function createResource(name: string, body: Definition): Promise<void> {
   try {
     return await put(name, body);

@@ -4,19 +4,20 @@ import { useState } from "preact/hooks";
 import { failureWords, get, query } from "../../api/client.ts";
 import type { StatsRange } from "../../api/types.ts";
 import { placements } from "../../live/cluster.ts";
-import { chartRange, historyOf, LONG_RANGES, type Range } from "../../live/history.ts";
+import { historyOf } from "../../live/history.ts";
 import { useLoaded } from "../../live/loaded.ts";
 import { type Peak, Timeline } from "../../live/timeline.ts";
-import { resourceHref } from "../../router.ts";
+import { chartsHref } from "../../router.ts";
 import { Dialog } from "../../ui/dialog.tsx";
 import { Figure, Problem, Segments } from "../../ui/parts.tsx";
-import { count, interval } from "../../words/format.ts";
+import { LONG_RANGES, type Range } from "../../words/chart-query.ts";
+import { count, interval, zoneName } from "../../words/format.ts";
 import { textOf } from "../../words/names.ts";
 
 const SHOWN = 10;
 
 interface Peaks {
-  rows: (Peak & { name: string; region: string })[];
+  rows: (Peak & { name: string; region: string; timeouts: number })[];
   errors: string[];
 }
 
@@ -28,8 +29,9 @@ async function readPeaks(regions: string[], range: Range, signal: AbortSignal): 
       signal,
     );
     for (const [name, series] of Object.entries(stats.resources)) {
-      const peak = new Timeline(historyOf(stats, series)).peak(series.queue_depth);
-      if (peak) rows.push({ ...peak, name, region });
+      const timeline = new Timeline(historyOf(stats, series));
+      const peak = timeline.peak(series.queue_depth);
+      if (peak) rows.push({ ...peak, name, region, timeouts: timeline.total(series.timed_out ?? []) });
     }
   };
   await Promise.all(
@@ -49,9 +51,6 @@ function PeaksDialog({ onClose }: { onClose: () => void }) {
     (signal) => readPeaks(regions, range, signal),
     [range, regions.join()],
   );
-  const keepRange = () => {
-    chartRange.value = range;
-  };
   return (
     <Dialog title="Longest queues" onClose={onClose} wide>
       <div class="list peaks">
@@ -69,24 +68,25 @@ function PeaksDialog({ onClose }: { onClose: () => void }) {
                 <th>Placement</th>
                 <th>Time</th>
                 <th class="right">Waiting</th>
+                <th class="right">Timeouts</th>
               </tr>
             </thead>
             <tbody>
-              {value.rows.map(({ name, region, fromMs, toMs, value: waiting }) => (
+              {value.rows.map(({ name, region, fromMs, toMs, value: waiting, timeouts }) => (
                 <tr key={`${region} ${name}`}>
                   <td class="main break">
-                    <a href={resourceHref(name)} onClick={keepRange}>
-                      {textOf(name)}
-                    </a>
+                    <a href={chartsHref(name, { range, zoom: null })}>{textOf(name)}</a>
                   </td>
                   <td class="break">{region}</td>
                   <td class="num">{interval(fromMs, toMs)}</td>
                   <Figure label="Waiting" text={count(waiting)} />
+                  <Figure label="Timeouts" warm={timeouts > 0} text={count(timeouts)} />
                 </tr>
               ))}
             </tbody>
           </table>
         )}
+        <p class="why">Times are in {zoneName(Date.now())}. Timeouts are counted over the whole range.</p>
       </div>
       <div class="actions">
         <button type="button" class="button" onClick={onClose}>

@@ -1,10 +1,15 @@
 // Regions with their nodes and leaders. Choosing one shows its resources only.
 
-import type { ClusterView, NodeItem } from "../../api/types.ts";
+import type { ClusterView, NodeHealth, NodeItem } from "../../api/types.ts";
 import { cluster, nodes } from "../../live/cluster.ts";
 import type { Overview } from "../../live/overview.ts";
+import { useOptionalList } from "../../live/polled.ts";
+import { toldBy, verdict } from "../../words/cluster.ts";
 import { duration, plural } from "../../words/format.ts";
 import { ownRegion } from "../../words/regions.ts";
+
+/** The node asks every other node for its health. */
+const HEALTH_POLL_MS = 15_000;
 
 interface Card {
   name: string;
@@ -25,14 +30,22 @@ function leaderWords(leader: number | null | undefined): string {
   return leader === null ? "no leader" : `led by node ${leader}`;
 }
 
-export function cards(view: ClusterView, items: NodeItem[]): Card[] {
+export function cards(view: ClusterView, items: NodeItem[], health: NodeHealth[] = []): Card[] {
+  const told = toldBy(view, items);
+  const unhealthy = items.filter((item) => item.reachable && verdict(item, told, health).bad);
   const regions = Object.entries(view.regions).map(([name, region]): Card => {
     const far = region.round_trip_ms == null ? "" : `${duration(region.round_trip_ms)} away`;
     const leader = leaderOf(view, items, name);
     const down = items.filter((item) => item.region === name && !item.reachable).length;
     const nodes = plural(region.nodes.length, "node");
-    const lines = [down ? `${down} of ${nodes} down` : nodes, leaderWords(leader), far].filter(Boolean);
-    const lost = !region.reachable || leader === null || down > 0;
+    const ill = unhealthy.filter((item) => item.region === name).length;
+    const lines = [
+      down ? `${down} of ${nodes} down` : nodes,
+      ill ? `${ill} unhealthy` : "",
+      leaderWords(leader),
+      far,
+    ].filter(Boolean);
+    const lost = !region.reachable || leader === null || down + ill > 0;
     return { name, lines: region.reachable ? lines : ["unreachable", ...lines], bad: lost };
   });
   const global = view.groups.global;
@@ -58,10 +71,11 @@ interface Props {
 
 export function Regions({ chosen, onChoose }: Props) {
   const view = cluster.value;
+  const health = useOptionalList<NodeHealth>("/v1/cluster/health", HEALTH_POLL_MS);
   if (!view) return <div class="regions placeholder" />;
   return (
     <section class="regions" aria-label="Regions">
-      {cards(view, nodes.value ?? []).map((card) => (
+      {cards(view, nodes.value ?? [], health).map((card) => (
         <button
           type="button"
           key={card.name}

@@ -1,90 +1,16 @@
-// The history of a resource or a budget.
+// The history of a resource or a budget, in the range that the URL names.
 
-import { useMemo } from "preact/hooks";
-import type { Column, Resource } from "../../api/types.ts";
-import { chartRange, type History, LONG_RANGES, RANGES, startsLate, useHistory } from "../../live/history.ts";
+import { useEffect, useMemo, useRef } from "preact/hooks";
+import type { Resource } from "../../api/types.ts";
+import { type History, startsLate, useHistory } from "../../live/history.ts";
 import { Timeline } from "../../live/timeline.ts";
-import { Chart, type ChartProps, type Line } from "../../ui/chart.tsx";
-import type { ColorName } from "../../ui/palette.ts";
+import { chartsHref, route } from "../../router.ts";
+import { Chart } from "../../ui/chart.tsx";
 import { Problem, Segments } from "../../ui/parts.tsx";
-import { compact, duration, interval, moment, percent, plural, rate } from "../../words/format.ts";
-import { isSpend, roundedMoney } from "../../words/money.ts";
-import { mainLimit } from "../../words/spending.ts";
-import { fullnessSeries } from "../../words/usage.ts";
-
-type Figure = Omit<ChartProps, "times" | "gaps">;
-
-const LIMIT_COLORS: ColorName[] = ["accent", "warm", "violet", "green", "red"];
-
-const line = (label: string, color: ColorName, values: Column): Line => ({ label, color, values });
-const filled = (...args: Parameters<typeof line>): Line => ({ ...line(...args), filled: true });
-const wide = (...args: Parameters<typeof line>): Line => ({ ...line(...args), wide: true });
-
-function utilization(timeline: Timeline): Figure {
-  const limits = Object.entries(fullnessSeries(timeline.history.series)).sort(([a], [b]) => (a < b ? -1 : 1));
-  const lines = limits.map(([label, values], i) =>
-    line(label, LIMIT_COLORS[i % LIMIT_COLORS.length] ?? "accent", timeline.points(values, "most")),
-  );
-  const peak = timeline.peak(...limits.map(([, values]) => values));
-  return { title: "Utilization", format: percent, floor: 1, lines, peak };
-}
-
-function resourceFigures(timeline: Timeline): Figure[] {
-  const { series } = timeline.history;
-  const most = (column: Column) => timeline.points(column, "most");
-  const rates = (column: Column = [], perSeconds = 1) => timeline.rates(column, perSeconds);
-  const rejected = series.rejected.map((n, i) =>
-    n === null ? null : n + (series.rejected_as_budget?.[i] ?? 0),
-  );
-
-  const queue = [
-    filled("waiting", "warm", most(series.queue_depth)),
-    line("held", "accent", most(series.held)),
-  ];
-  const throughput = [
-    filled("granted", "accent", rates(series.granted)),
-    line("rejected", "red", rates(rejected)),
-  ];
-  const wait = [
-    wide("p99", "violet", most(series.wait_p99_ms)),
-    line("p50", "accent", timeline.points(series.wait_p50_ms, "mean")),
-  ];
-  const load = [
-    wide("reserved", "violet", rates(series.load_reserved, 60)),
-    filled("used", "accent", rates(series.load_used, 60)),
-  ];
-  const throttled = [line("429s", "red", rates(series.throttled))];
-  // The axis shrinks for long buckets, in which a few events are a very low rate.
-  const floor = Math.min(2, 20_000 / timeline.history.stepMs);
-  return [
-    { title: "Queue", lines: queue, format: compact, floor: 4, peak: timeline.peak(series.queue_depth) },
-    { title: "Throughput", lines: throughput, format: rate, floor },
-    { title: "Wait", lines: wait, format: duration, floor: 10, peak: timeline.peak(series.wait_p99_ms) },
-    utilization(timeline),
-    { title: "Load per minute", lines: load, format: compact, floor: 10 },
-    { title: "Provider rejections", lines: throttled, format: rate, floor },
-  ];
-}
-
-function budgetFigures(timeline: Timeline, budget: Resource): Figure[] {
-  const { series } = timeline.history;
-  const [name, limit] = mainLimit(budget);
-  const used = [filled(name, "accent", timeline.points(series.quota_used?.[name] ?? [], "most"))];
-  const format: Figure["format"] = isSpend(name, limit)
-    ? (n) => roundedMoney(n == null ? null : Math.round(n))
-    : compact;
-  const rejected = timeline.points(series.rejected_as_budget ?? [], "sum");
-  return [
-    { title: "Used", lines: used, format, floor: isSpend(name, limit) ? 40_000 : 4 },
-    utilization(timeline),
-    {
-      title: "Rejections",
-      lines: [filled(`requests in ${duration(timeline.pointMs)}`, "red", rejected)],
-      format: compact,
-      floor: 4,
-    },
-  ];
-}
+import { type ChartQuery, LONG_RANGES, RANGES, type Range, type Span } from "../../words/chart-query.ts";
+import { interval, moment, period, plural } from "../../words/format.ts";
+import { budgetFigures, resourceFigures } from "./figures.ts";
+import { ZoomBar } from "./zoom-bar.tsx";
 
 interface Props {
   name: string;
@@ -95,19 +21,25 @@ interface Props {
   isGone?: boolean;
 }
 
-function Grid({ history, budget }: Pick<Props, "budget"> & { history: History }) {
+interface GridProps {
+  timeline: Timeline;
+  budget: Resource | undefined;
+  onZoom: (span: Span) => void;
+}
+
+function Grid({ timeline, budget, onZoom }: GridProps) {
   const { times, gaps, figures } = useMemo(() => {
-    const timeline = new Timeline(history);
-    const isOnlyCharged = budget && !history.series.granted.some(Boolean);
+    const isOnlyCharged = budget && !timeline.history.series.granted.some(Boolean);
     const figures = isOnlyCharged ? budgetFigures(timeline, budget) : resourceFigures(timeline);
     return { times: timeline.times, gaps: timeline.gaps, figures };
-  }, [history, budget]);
+  }, [timeline, budget]);
   const last = gaps.at(-1);
+  if (times.length === 0) return <p class="note">This node has no history for this period.</p>;
   return (
     <>
       <div class="chart-grid">
         {figures.map((figure) => (
-          <Chart key={figure.title} times={times} gaps={gaps} {...figure} />
+          <Chart key={figure.title} times={times} gaps={gaps} onZoom={onZoom} {...figure} />
         ))}
       </div>
       {last && (
@@ -120,37 +52,89 @@ function Grid({ history, budget }: Pick<Props, "budget"> & { history: History })
   );
 }
 
-export function Charts({ name, region, budget, isGone }: Props) {
-  const choices = isGone ? LONG_RANGES : RANGES;
-  const range = choices.some(({ value }) => value === chartRange.value) ? chartRange.value : "24h";
-  const reader = useHistory(name, range, region);
-  const history = reader.history.value;
+function Timeouts({ timeline, onZoom }: Omit<GridProps, "budget">) {
+  const column = timeline.history.series.timed_out ?? [];
+  const extent = timeline.extent(column);
+  if (!extent) return null;
+  // The margin shows the queue that came before the timeouts.
+  const margin = Math.max(30_000, (extent.toMs - extent.fromMs) / 4, 2 * timeline.history.stepMs);
+  const around = { fromMs: extent.fromMs - margin, toMs: extent.toMs + margin };
+  const { fromMs, toMs } = timeline.span;
   return (
-    <section class="charts" aria-label="History">
+    <p class="timeouts warning" data-figure="timed-out">
+      <span>
+        <strong>{plural(timeline.total(column), "request")} timed out</strong> in the queue,{" "}
+        {period(extent.fromMs, extent.toMs)}.
+      </span>
+      {around.toMs - around.fromMs < toMs - fromMs && (
+        <button type="button" class="button small" onClick={() => onZoom(around)}>
+          Zoom to the timeouts
+        </button>
+      )}
+    </p>
+  );
+}
+
+/** Keeps the previous charts while another range loads, so that the page does not jump. */
+function useTimeline(history: History | null, zoom: Span | null, isLoading: boolean): Timeline | null {
+  const shown = useRef<Timeline | null>(null);
+  const fresh = useMemo(() => history && new Timeline(history, zoom), [history]);
+  if (!isLoading) shown.current = fresh;
+  return shown.current;
+}
+
+export function Charts({ name, region, budget, isGone }: Props) {
+  const query: ChartQuery = route.value.view === "resource" ? route.value.charts : { range: "", zoom: null };
+  const choices = isGone ? LONG_RANGES : RANGES;
+  const range = choices.find(({ value }) => value === query.range)?.value ?? (isGone ? "24h" : "5m");
+  const reader = useHistory(name, query.zoom ?? range, region);
+  const [history, error, isUnknown] = [reader.history.value, reader.error.value, reader.unknown.value];
+  const isLoading = !history && !error && !isUnknown;
+  const timeline = useTimeline(history, query.zoom, isLoading);
+  const show = (next: ChartQuery) => {
+    location.hash = chartsHref(name, next);
+  };
+  const onZoom = (zoom: Span | null) => show({ range: query.range, zoom });
+
+  // A link with a range is a link to the charts.
+  const section = useRef<HTMLElement>(null);
+  const isLinked = useRef(Boolean(query.range || query.zoom));
+  useEffect(() => {
+    if (!timeline || !isLinked.current) return;
+    isLinked.current = false;
+    section.current?.scrollIntoView();
+  }, [timeline]);
+
+  return (
+    <section ref={section} class="charts" aria-label="History" aria-busy={isLoading}>
       <div class="section-head">
         <h2>History</h2>
-        {history && startsLate(history) && (
+        {history && !query.zoom && startsLate(history) && (
           <span class="muted">recorded since {moment(history.sinceMs)}</span>
         )}
         <span class="grow" />
-        <Segments
+        <Segments<Range>
           name="range"
           label="Range"
-          value={range}
+          value={query.zoom ? null : range}
           choices={choices}
-          onChange={(chosen) => {
-            chartRange.value = chosen;
-          }}
+          onChange={(chosen) => show({ range: chosen, zoom: null })}
         />
       </div>
-      {reader.error.value && !history && <Problem text={reader.error.value} />}
-      {reader.unknown.value && !history && (
+      {error && !history && <Problem text={error} />}
+      {isUnknown && !history && (
         <p class="note">
           No history in this range. It begins with the first request, and covers up to 1,000 resources and
           1,000 instances of each placement.
         </p>
       )}
-      {history && <Grid history={history} budget={budget} />}
+      {timeline && (
+        <>
+          <ZoomBar timeline={timeline} zoom={query.zoom} onZoom={onZoom} />
+          <Timeouts timeline={timeline} onZoom={onZoom} />
+          <Grid timeline={timeline} budget={budget} onZoom={onZoom} />
+        </>
+      )}
     </section>
   );
 }

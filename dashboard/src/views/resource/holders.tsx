@@ -1,9 +1,10 @@
 import { useState } from "preact/hooks";
 import type { Lease } from "../../api/types.ts";
+import { leaseDenialOf } from "../../live/key.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
 import { Confirm } from "../../ui/dialog.tsx";
-import { Empty, Words } from "../../ui/parts.tsx";
+import { disabledBy, Empty, Words } from "../../ui/parts.tsx";
 import { whyDeferred } from "../../words/blocks.ts";
 import { age, clockTime, count, duration, load } from "../../words/format.ts";
 import { LeaseCell } from "./lease-cell.tsx";
@@ -72,6 +73,7 @@ export function Holders({ model }: { model: ResourceModel }) {
                   type="button"
                   class="button small quiet"
                   aria-label={`Revoke ${lease.id}`}
+                  {...disabledBy(leaseDenialOf(model.name))}
                   onClick={() => setEnding(lease)}
                 >
                   Revoke

@@ -2,7 +2,8 @@
 
 import { useState } from "preact/hooks";
 import type { ResourceStats } from "../../api/types.ts";
-import { Figure, Meter } from "../../ui/parts.tsx";
+import { denialOf } from "../../live/key.ts";
+import { disabledBy, Figure, Meter } from "../../ui/parts.tsx";
 import { compact } from "../../words/format.ts";
 import { type LaneRow, laneRows, prefixOf, shareWords } from "../../words/lanes.ts";
 import { textOf } from "../../words/names.ts";
@@ -73,6 +74,7 @@ function LaneTable({
       type="button"
       class="button small quiet"
       aria-label={`${action} the lane ${textOf(lane)}`}
+      {...disabledBy(denialOf(resource))}
       onClick={() => onOpen(action, lane)}
     >
       {action}

@@ -9,6 +9,7 @@ import { useLoaded } from "../../live/loaded.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { useRole } from "../../live/role.ts";
 import { templateHref } from "../../router.ts";
+import { Denial } from "../../ui/key-button.tsx";
 import { Empty, Problem } from "../../ui/parts.tsx";
 import { textOf } from "../../words/names.ts";
 import { instanceOf, templateOf } from "../../words/role.ts";
@@ -51,9 +52,11 @@ function IdleInstance({ model, template, onCreated }: Props & { template: Templa
       <div class="page-head">
         <h1 class="break">{textOf(name)}</h1>
         <div class="head-actions">
-          <PauseButton model={model} isBudget={role.isBudget} onDone={onCreated} />
-          <EditButtons edit={resourceEdit(resource, onCreated)} role={role} stats={null} />
+          <EditButtons edit={resourceEdit(resource, onCreated)} role={role} stats={null}>
+            <PauseButton model={model} isBudget={role.isBudget} onDone={onCreated} />
+          </EditButtons>
         </div>
+        <Denial of={resource} />
       </div>
       <div class="hero">
         <section class="card list">
@@ -62,6 +65,10 @@ function IdleInstance({ model, template, onCreated }: Props & { template: Templa
             The next request creates it from the template{" "}
             <a href={templateHref(template.name)}>{textOf(template.name)}</a>. You can change its limits or
             pause it before that.
+          </p>
+          <p class="warm">
+            This name has no current usage. If you expected some, check its spelling: names are
+            case-sensitive.
           </p>
         </section>
         <LimitList resource={resource} isBudget={role.isBudget} />

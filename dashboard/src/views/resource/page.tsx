@@ -8,6 +8,7 @@ import { cluster, readCluster } from "../../live/cluster.ts";
 import { ResourceModel } from "../../live/resource.ts";
 import { useRole } from "../../live/role.ts";
 import { templateHref } from "../../router.ts";
+import { Denial } from "../../ui/key-button.tsx";
 import { shownLink } from "../../ui/link-badge.tsx";
 import { Problem } from "../../ui/parts.tsx";
 import { moment } from "../../words/format.ts";
@@ -106,9 +107,11 @@ function Details({ model, resource }: { model: ResourceModel; resource: Resource
               onDone={edit.onDone}
             />
           )}
-          <PauseButton model={model} isBudget={isBudget} />
-          <EditButtons edit={edit} role={role} stats={snapshot?.stats ?? null} />
+          <EditButtons edit={edit} role={role} stats={snapshot?.stats ?? null}>
+            <PauseButton model={model} isBudget={isBudget} />
+          </EditButtons>
         </div>
+        <Denial of={resource} />
       </div>
       <div class="hero">
         {isBudget ? (
@@ -121,10 +124,10 @@ function Details({ model, resource }: { model: ResourceModel; resource: Resource
       {isBudget && <Spending stats={snapshot?.stats} budget={resource} role={role} onRefresh={reloadRole} />}
       <Accounting resource={resource} prefix={name} />
       <LaneList edit={edit} stats={snapshot?.stats} canChange={role.isOrdinary} />
+      {(!isBudget || model.hasLeases.value) && <QueueList model={model} />}
       <Charts key={model.region} name={name} region={model.region} budget={isBudget ? resource : undefined} />
       {(!isBudget || model.hasLeases.value) && (
         <>
-          <QueueList model={model} />
           <Holders model={model} />
           <div class="pair">
             <DecisionList model={model} />

@@ -2,9 +2,10 @@
 
 import { useState } from "preact/hooks";
 import { failureWords } from "../../api/client.ts";
+import { denialOf } from "../../live/key.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { Confirm } from "../../ui/dialog.tsx";
-import { Problem } from "../../ui/parts.tsx";
+import { disabledBy, Problem } from "../../ui/parts.tsx";
 import { textOf } from "../../words/names.ts";
 import { resumeWords } from "../../words/pace.ts";
 
@@ -62,6 +63,7 @@ export function PauseButton({ model, isBudget, onDone }: Props) {
   const stats = model.snapshot.value?.stats;
   const paused = stats?.paused;
   const clears = stats ? resumeWords(stats) : "";
+  const denied = disabledBy(denialOf(model.name));
   const resume = () => {
     setError("");
     model
@@ -74,13 +76,19 @@ export function PauseButton({ model, isBudget, onDone }: Props) {
     <>
       {error && <Problem text={error} />}
       {(paused || clears) && (
-        <button type="button" class={paused ? "button primary" : "button"} title={clears} onClick={resume}>
+        <button
+          type="button"
+          class={paused ? "button primary" : "button"}
+          title={clears}
+          {...denied}
+          onClick={resume}
+        >
           {paused ? "Resume" : "Reset feedback"}
         </button>
       )}
       {/* A pause that a 429 caused ends soon, so a manual one may replace it. */}
       {paused?.cause !== "manual" && (
-        <button type="button" class="button" onClick={() => setAsking(true)}>
+        <button type="button" class="button" {...denied} onClick={() => setAsking(true)}>
           Pause
         </button>
       )}

@@ -1,11 +1,12 @@
 // The queue in its order, and why each lease in it waits.
 
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Lease } from "../../api/types.ts";
+import { leaseDenialOf } from "../../live/key.ts";
 import { LISTED, LISTED_MOST, type ResourceModel } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
 import { Confirm } from "../../ui/dialog.tsx";
-import { Empty, Words } from "../../ui/parts.tsx";
+import { disabledBy, Empty, Words } from "../../ui/parts.tsx";
 import { turn, whyWaiting } from "../../words/blocks.ts";
 import { age, count, load } from "../../words/format.ts";
 import { LeaseCell, tagsOf } from "./lease-cell.tsx";
@@ -35,8 +36,13 @@ export function QueueList({ model }: { model: ResourceModel }) {
   const hasLanes = queue.some((lease) => lease.lane !== queue[0]?.lane);
   const found = text ? queue.filter((lease) => isFound(lease, text)) : queue;
   const passed = snapshot ? Date.now() - snapshot.readAt : 0;
+  // The card never shrinks, so that the charts below it stay in place while the queue fluctuates.
+  const card = useRef<HTMLElement>(null);
+  useLayoutEffect(() => {
+    if (card.current) card.current.style.minHeight = `${card.current.offsetHeight}px`;
+  }, [queue.length]);
   return (
-    <section class="card list wide-list" aria-label="Queue">
+    <section ref={card} class="card list wide-list" aria-label="Queue">
       <div class="section-head">
         <h2>Queue</h2>
         <span class="muted num">{count(snapshot?.stats.queue_depth)}</span>
@@ -94,6 +100,7 @@ export function QueueList({ model }: { model: ResourceModel }) {
                     type="button"
                     class="button small quiet"
                     aria-label={`Cancel ${lease.id}`}
+                    {...disabledBy(leaseDenialOf(model.name))}
                     onClick={() => setEnding(lease)}
                   >
                     Cancel

@@ -3,9 +3,11 @@
 import { useState } from "preact/hooks";
 import { call, get, resourcePath, templatePath } from "../../api/client.ts";
 import type { Resource, ResourceStats, Template } from "../../api/types.ts";
+import { denialOf } from "../../live/key.ts";
 import { write } from "../../live/outcome.ts";
 import type { LoadedRole } from "../../live/role.ts";
 import { Confirm } from "../../ui/dialog.tsx";
+import { disabledBy } from "../../ui/parts.tsx";
 import { limitWords } from "../../words/limits.ts";
 import { unitsOf } from "../../words/money.ts";
 import { textOf } from "../../words/names.ts";
@@ -81,7 +83,7 @@ export function RemoveButton({ resource, stats, role, template, onStale, onDone 
 
   return (
     <>
-      <button type="button" class="button" onClick={() => setAsking(true)}>
+      <button type="button" class="button" {...disabledBy(denialOf(name))} onClick={() => setAsking(true)}>
         {template ? "Return to the template" : "Delete"}
       </button>
       {asking && template && (

@@ -35,7 +35,10 @@ export function UseIt({ resource }: { resource: Resource }) {
       <Code label="Environment" text={environment(target, placement)} />
       {countsTokens && <Code label="Python, around an SDK" text={pythonWrap(name, limits)} />}
       <Code label="Python" text={python(name, load)} />
-      <Code label="curl" text={curlAcquire(target, name, load, queue.max_wait_ms)} />
+      <details>
+        <summary>A shell script with curl, which retries and fails over</summary>
+        <Code label="curl" text={curlAcquire(target, name, load, queue.max_wait_ms)} />
+      </details>
     </section>
   );
 }

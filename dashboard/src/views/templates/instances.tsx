@@ -69,7 +69,7 @@ export function Instances({ template }: { template: Template }) {
     <section class="card list wide-list" aria-label="Instances">
       <div class="section-head">
         <h2>Instances</h2>
-        <span class="muted num">{count(template.instances)}</span>
+        <span class="muted num">{count(template.instances)}, not counting overrides</span>
         <span class="grow" />
         <label class="find">
           <span class="sr">Find an instance</span>

@@ -63,6 +63,11 @@ export function TemplatesPage() {
     <>
       <div class="page-head">
         <h1>Templates</h1>
+        <div class="head-actions">
+          <a class="button" href="#/new?template">
+            New template
+          </a>
+        </div>
       </div>
       {error && <Problem text={error.text} />}
       {unreachable.length > 0 && (

@@ -1,10 +1,11 @@
-// One template: its limits, its lanes and its instances.
+// One template: the instances that need attention, its limits, its lanes and all its instances.
 
 import { useState } from "preact/hooks";
 import { get, templatePath } from "../../api/client.ts";
 import type { Template } from "../../api/types.ts";
 import { usePolled } from "../../live/polled.ts";
 import { useRole } from "../../live/role.ts";
+import { Denial } from "../../ui/key-button.tsx";
 import { Empty, Problem } from "../../ui/parts.tsx";
 import { textOf } from "../../words/names.ts";
 import { startOf } from "../../words/role.ts";
@@ -12,6 +13,7 @@ import { Accounting } from "../resource/accounting.tsx";
 import { EditButtons } from "../resource/edit-buttons.tsx";
 import { LaneList } from "../resource/lane-list.tsx";
 import { LimitList } from "../resource/limit-list.tsx";
+import { Attention } from "./attention.tsx";
 import { Instances } from "./instances.tsx";
 
 export function TemplatePage({ name }: { name: string }) {
@@ -58,8 +60,10 @@ function Details({ template, error, onDone }: Props) {
         <div class="head-actions">
           <EditButtons edit={edit} role={role} stats={null} />
         </div>
+        <Denial of={template} />
       </div>
       {error && <Problem text={`${error} Retrying.`} />}
+      <Attention template={template} />
       <div class="settings">
         <LimitList resource={template} isBudget={role.isBudget} />
         <LaneList edit={edit} canChange={role.isOrdinary} />
