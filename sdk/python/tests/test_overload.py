@@ -75,7 +75,8 @@ class Nodes:
     def _receive(self, path: str, key: str, item: dict[str, Any], mode: Any) -> dict[str, Any]:
         if "/acquire" in path:
             self.acquired.append(lease_id := f"g.{item.get('key', key)}")
-            return {**HELD, "status": 200, "id": lease_id, "expires_in_ms": 600_000}
+            resource = item.get("resource") or path.split("/")[3]
+            return {**HELD, "status": 200, "id": lease_id, "resource": resource, "expires_in_ms": 600_000}
         lease_id = item.get("id") or path.split("/")[3]
         if mode != "hang":
             self.released.add(lease_id)
@@ -288,6 +289,16 @@ def test_a_resource_keeps_its_turn_while_all_other_flows_are_stalled(monkeypatch
         client._runners.current().start_deferred()
         eventually("all of r are released", lambda: len(nodes.released) == 100)
         nodes.stalled = set()
+
+
+def test_a_cleanup_does_not_wait_for_the_backlogs_of_other_resources() -> None:
+    with contextlib.closing(Nodes(1)) as nodes, ratequeue.Client(nodes.urls) as client:
+        nodes.modes = [20]
+        defer(client, [f"busy{nth}" for nth in range(deferred.FLOWS_MAX)] * 40 + ["r"])
+        *_, [(request, _)] = client._core.deferred._queues.values()
+        client._runners.current().start_deferred()
+        eventually("all are released", lambda: len(nodes.released) == 40 * deferred.FLOWS_MAX + 1)
+        assert nodes.acquired.index(f"g.{request.key}") < len(nodes.acquired) / 2
 
 
 def test_closing_sends_the_batches_concurrently() -> None:

@@ -54,6 +54,8 @@ export class DeferredCleanups {
   readonly #all = new Set<Entry>();
   /** The waiting cleanups by subject, in the order of the subjects' turns. No queue is empty. */
   readonly #queues = new Map<string, Set<Entry>>();
+  /** The subjects with a backlog whose last batch succeeded, in the order of their turns. */
+  readonly #working = new Set<string>();
   /** The subjects with a paced batch in flight, or in the pause after it. */
   readonly #turns = new Set<string>();
   #isClosing = false;
@@ -93,6 +95,7 @@ export class DeferredCleanups {
   giveUp(cause: string): void {
     this.warn([...this.#all], cause);
     this.#queues.clear();
+    this.#working.clear();
     this.#remove([...this.#all]);
   }
 
@@ -118,11 +121,25 @@ export class DeferredCleanups {
   }
 
   #beginTurns(delayMs: number): void {
-    for (const subject of this.#queues.keys()) {
-      if (this.#turns.size >= TURNS_MAX) return;
+    while (this.#turns.size < TURNS_MAX) {
+      const subject = this.#nextSubject();
+      if (subject === undefined) return;
       // Only the closing of the client rejects a turn.
-      if (!this.#turns.has(subject)) this.#turn(subject, delayMs).catch(() => {});
+      this.#turn(subject, delayMs).catch(() => {});
     }
+  }
+
+  /** Prefers a working subject, because any other may be stalled. But one turn always serves those others. */
+  #nextSubject(): string | undefined {
+    const firstDue = (isWorking: boolean) => {
+      for (const subject of isWorking ? this.#working : this.#queues.keys()) {
+        const isDue = this.#queues.has(subject) && !this.#turns.has(subject);
+        if (isDue && this.#working.has(subject) === isWorking) return subject;
+      }
+      return undefined;
+    };
+    const areOthersServed = [...this.#turns].some((subject) => !this.#working.has(subject));
+    return firstDue(areOthersServed) ?? firstDue(!areOthersServed);
   }
 
   /** Sends the oldest cleanups of a subject, and pauses. Neither closing nor exiting waits for a pause. */
@@ -143,7 +160,7 @@ export class DeferredCleanups {
     this.#beginTurns(0);
   }
 
-  /** Resolves to false if a cleanup has failed. It then moves to the end, and so does its subject. */
+  /** Resolves to false if a cleanup has failed. That cleanup moves to the end, as the subject always does. */
   async #send(subject: string, batch: Entry[]): Promise<boolean> {
     const queue = this.#queues.get(subject);
     for (const entry of batch) queue?.delete(entry);
@@ -156,7 +173,9 @@ export class DeferredCleanups {
     const overdue = failed.filter(({ until }) => ended >= until);
     for (const entry of failed) if (ended < entry.until) this.#put(entry);
     const rest = this.#queues.get(subject);
-    if (rest && failed.length > 0 && this.#queues.delete(subject)) this.#queues.set(subject, rest);
+    if (rest && this.#queues.delete(subject)) this.#queues.set(subject, rest);
+    this.#working.delete(subject);
+    if (rest && failed.length === 0) this.#working.add(subject);
     this.warn(denied, "the API key was denied");
     this.warn(overdue, `no node has responded for ${RETRY_MS / 1000} s`);
     this.#remove([...having("done"), ...denied, ...overdue]);

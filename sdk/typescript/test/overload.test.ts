@@ -6,8 +6,11 @@ import { text } from "node:stream/consumers";
 import { describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
+import { Cluster } from "../src/cluster.js";
+import { DeferredCleanups } from "../src/deferred.js";
 import { type RateQueue, Unavailable } from "../src/index.js";
 import { Nodes as Routing } from "../src/nodes.js";
+import { Settings } from "../src/settings.js";
 import { conformance, connect, serve, until } from "./harness.js";
 
 type Mode = "hang" | "deny" | number;
@@ -136,6 +139,17 @@ describe("deferred cleanups", { concurrency: true }, () => {
     const far = Array.from({ length: 16 }, (_, nth) => `far${nth}`);
     await abort(rq, nodes, [...Array(100).fill("r"), ...far], 0);
     await until(() => nodes.released.size === 100);
+  });
+
+  test("a cleanup does not wait for the backlogs of other resources", async () => {
+    const deferred = new DeferredCleanups(new Cluster(new Settings({ url: "http://127.0.0.1:1" })));
+    const sent: string[] = [];
+    for (const subject of [...Array.from({ length: 320 }, (_, nth) => `busy${nth % 8}`), "r"]) {
+      const send = () => sleep(5, "done" as const).finally(() => sent.push(subject));
+      deferred.add({ name: subject, subject, send });
+    }
+    await until(() => sent.length === 321);
+    assert.ok(sent.indexOf("r") < 160, `${sent.indexOf("r")}`);
   });
 
   test("closing sends all of them without waiting for a response", async (t) => {

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 import threading
 from collections import Counter, deque
-from collections.abc import Sequence
-from itertools import islice
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, islice
 from typing import Callable, NamedTuple
 
 from .effects import Flow, Sleep
@@ -53,7 +53,9 @@ class DeferredCleanups:
         self._retry_timeout = retry_timeout
         self._lock = threading.RLock()
         self._queues: dict[str, deque[_Entry]] = {}
-        """The waiting cleanups by subject, in the order of the turns. Only a failure moves a subject. No queue is empty."""
+        """The waiting cleanups by subject, in the order of the turns. No queue is empty."""
+        self._working: dict[str, None] = {}
+        """The subjects with a backlog whose last batch succeeded, in the order of their turns."""
         self._waiting = 0
         self._turns: dict[object, tuple[str, list[_Entry]]] = {}
         """The subject and the batch of each flow. The batch is empty during a pause."""
@@ -79,7 +81,7 @@ class DeferredCleanups:
     def flows_wanted(self) -> int:
         """Returns the number of further flows that may find a batch to send."""
         with self._lock:
-            count = len(self._due_subjects())
+            count = self._count_due()
             if not self._is_hurried():
                 return count
             return min(count * SUBJECT_FLOWS_HURRIED, FLOWS_MAX_HURRIED - len(self._turns))
@@ -90,7 +92,7 @@ class DeferredCleanups:
             lost = [entry.request for part in parts for entry in part]
             for part in parts:
                 part.clear()
-            self._queues, self._waiting = {}, 0
+            self._queues, self._working, self._waiting = {}, {}, 0
         log_lost(lost, reason)
 
     def run(self, clean_up: CleanUp, is_overloaded: Callable[[AcquireRequest], bool]) -> Flow[None]:
@@ -126,21 +128,30 @@ class DeferredCleanups:
             self._queues.setdefault(subject, deque()).extend(entries)
             self._waiting += len(entries)
 
-    def _due_subjects(self) -> list[str]:
-        """Returns the subjects whose turn may begin. Only in a hurry do several flows serve one subject."""
-        flows_max, per_subject = (FLOWS_MAX_HURRIED, SUBJECT_FLOWS_HURRIED) if self._is_hurried() else (FLOWS_MAX, 1)
+    def _due(self, subjects: Iterable[str]) -> Iterator[str]:
+        """Returns those of the subjects whose turn may begin. Only in a hurry do several flows serve one subject."""
+        per_subject = SUBJECT_FLOWS_HURRIED if self._is_hurried() else 1
         flows = Counter(subject for subject, _ in self._turns.values())
-        due = (subject for subject in self._queues if flows[subject] < per_subject)
-        return list(islice(due, max(flows_max - len(self._turns), 0)))
+        return (subject for subject in subjects if subject in self._queues and flows[subject] < per_subject)
+
+    def _count_due(self) -> int:
+        flows_max = FLOWS_MAX_HURRIED if self._is_hurried() else FLOWS_MAX
+        return len(list(islice(self._due(self._queues), max(flows_max - len(self._turns), 0))))
+
+    def _next_subject(self) -> str | None:
+        """Prefers a working subject, because any other may be stalled. But one flow always serves those others."""
+        working, others = self._due(self._working), self._due(it for it in self._queues if it not in self._working)
+        are_others_served = any(subject not in self._working for subject, _ in self._turns.values())
+        return next(chain(working, others) if are_others_served else chain(others, working), None)
 
     def _begin_turn(self, flow: object) -> list[_Entry]:
         """Returns the batch to send. If it is empty, the flow must end."""
         with self._lock:
             self._turns.pop(flow, None)
-            if not (subjects := self._due_subjects()):
+            if not (due := self._count_due()) or (subject := self._next_subject()) is None:
                 return []
-            count = BATCH_ITEMS_MAX if self._is_hurried() else BATCH_MAX // (len(self._turns) + len(subjects))
-            queue, size = self._queues[subjects[0]], 0
+            count = BATCH_ITEMS_MAX if self._is_hurried() else BATCH_MAX // (len(self._turns) + due)
+            queue, size = self._queues[subject], 0
             batch: list[_Entry] = []
             while queue and len(batch) < count:
                 size += len(queue[0].request.item) + 1
@@ -148,17 +159,20 @@ class DeferredCleanups:
                     break
                 batch.append(queue.popleft())
             if not queue:
-                del self._queues[subjects[0]]
+                del self._queues[subject]
             self._waiting -= len(batch)
-            self._turns[flow] = subjects[0], batch
+            self._turns[flow] = subject, batch
             return list(batch)
 
     def _end_batch(self, flow: object, failed_keys: set[str]) -> None:
-        """Moves the failed cleanups to the end. Only a failure ends the overdue cleanups of a subject."""
+        """Moves the subject to the end, and so its failed cleanups. Only a failure ends the overdue cleanups of a subject."""
         with self._lock:
             subject, batch = self._turns[flow]
             self._turns[flow] = subject, []
+            self._working.pop(subject, None)
             if not failed_keys:
+                if subject in self._queues:
+                    self._queues[subject], self._working[subject] = self._queues.pop(subject), None
                 return
             waiting, now = self._queues.pop(subject, deque()), self._clock()
             self._waiting -= len(waiting)
