@@ -17,12 +17,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join, join_all};
+use futures::{StreamExt, stream};
 use tokio::sync::{oneshot, watch};
 
 use super::warnings::Warnings;
+use crate::caps::BATCH_ITEMS_MAX;
 
 const DEFERRED_MAX: usize = 100_000;
 const BATCH_MAX: usize = 32;
+/// A cleanup may create a lease. With more full batches in flight, none might reach its releases
+/// before the program ends.
+const BATCHES_HURRIED: usize = 4;
 /// The pause after a batch to an overloaded node, as a multiple of the time that the batch took.
 const PAUSE_FACTOR: u32 = 3;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -106,13 +111,16 @@ impl Deferred {
     fn next_batch(&self) -> Option<Vec<Entry>> {
         let mut state = self.lock();
         state.take_if(|queue| queue.is_empty());
-        let queue = state.as_mut()?;
-        Some(queue.drain(..BATCH_MAX.min(queue.len())).collect())
+        state.as_mut().map(|queue| oldest(queue, BATCH_MAX))
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<VecDeque<Entry>>> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn oldest(queue: &mut VecDeque<Entry>, count: usize) -> Vec<Entry> {
+    queue.drain(..count.min(queue.len())).collect()
 }
 
 impl Sender {
@@ -122,8 +130,7 @@ impl Sender {
             let pause = tokio::select! {
                 biased;
                 () = self.deferred.until_hurried() => {
-                    let rest = self.deferred.lock().as_mut().map(std::mem::take).unwrap_or_default();
-                    let (first, second) = join(sending, self.send(rest.into())).await;
+                    let (first, second) = join(sending, self.send_rest()).await;
                     first.max(second)
                 }
                 pause = &mut sending => pause,
@@ -135,6 +142,17 @@ impl Sender {
             }
         }
         self.has_ended = true;
+    }
+
+    /// Sends the waiting cleanups in full batches, and returns the pause after them.
+    async fn send_rest(&self) -> Duration {
+        let count = self.deferred.lock().as_ref().map_or(0, VecDeque::len);
+        let batches = stream::iter((0..count).step_by(BATCH_ITEMS_MAX)).map(|done| {
+            let size = BATCH_ITEMS_MAX.min(count - done);
+            self.send(oldest(self.deferred.lock().get_or_insert_default(), size))
+        });
+        let pauses: Vec<_> = batches.buffer_unordered(BATCHES_HURRIED).collect().await;
+        pauses.into_iter().max().unwrap_or_default()
     }
 
     /// Sends one batch, and returns the pause before the next.
@@ -183,5 +201,47 @@ impl Drop for Sender {
 impl Drop for Hurry<'_> {
     fn drop(&mut self) {
         self.0.hurried.send_modify(|count| *count -= 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, Default)]
+    struct Counts {
+        begun: AtomicUsize,
+        ended: AtomicUsize,
+        in_flight_max: AtomicUsize,
+    }
+
+    impl Cleanup for Arc<Counts> {
+        fn send(&self) -> BoxFuture<'_, bool> {
+            Box::pin(async {
+                let begun = self.begun.fetch_add(1, Relaxed) + 1;
+                self.in_flight_max.fetch_max(begun - self.ended.load(Relaxed), Relaxed);
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                self.ended.fetch_add(1, Relaxed);
+                true
+            })
+        }
+
+        fn is_node_overloaded(&self) -> bool {
+            true
+        }
+    }
+
+    #[tokio::test]
+    async fn a_hurry_sends_every_cleanup_in_a_few_batches_at_a_time() {
+        let (deferred, counts) = (Arc::<Deferred>::default(), Arc::<Counts>::default());
+        let warnings = Arc::new(Warnings::new(|warning| panic!("{warning}")));
+        let add = |_| deferred.add(Box::new(Arc::clone(&counts)), oneshot::channel().0, &warnings);
+        let senders: Vec<_> = (0..3_000).flat_map(add).flatten().collect();
+        let _hurry = deferred.hurry();
+        join_all(senders.into_iter().map(Sender::run)).await;
+        assert_eq!(counts.ended.load(Relaxed), 3_000);
+        let in_flight_max = counts.in_flight_max.load(Relaxed);
+        let bounds = BATCH_ITEMS_MAX..=BATCH_MAX + BATCHES_HURRIED * BATCH_ITEMS_MAX;
+        assert!(bounds.contains(&in_flight_max), "{in_flight_max}");
     }
 }
