@@ -115,6 +115,12 @@ impl RelayReply {
             && self.age() > LATE_AFTER + node.options.cluster.round_trip()
     }
 
+    /// Returns whether the reply to an acquire has a waiting lease, or `None` if nothing was decided.
+    pub fn is_waiting(&self) -> Option<bool> {
+        let is_decided = !matches!(self.verdict, Verdict::Unavailable { .. });
+        is_decided.then(|| self.lease.as_ref().is_some_and(|lease| lease.expires_in_ms.is_none()))
+    }
+
     /// Returns the resource of the lease in the reply, if the lease is held.
     pub fn granted_resource(&self) -> Option<ResourceName> {
         let lease = self.lease.as_ref().filter(|lease| lease.expires_in_ms.is_some())?;

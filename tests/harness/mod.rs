@@ -13,6 +13,7 @@ mod node;
 mod openapi;
 mod proxy;
 mod secrets;
+mod slowdown;
 mod terminal;
 mod wait;
 
@@ -25,5 +26,6 @@ pub use node::{
 };
 pub use proxy::{Cut, Proxy};
 pub use secrets::{assert_no_api_key, key_in};
+pub use slowdown::slowdown;
 pub use terminal::Terminal;
 pub use wait::{eventually, sleep_until};

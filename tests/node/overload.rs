@@ -1,6 +1,5 @@
 //! A node with more acquires than it can serve. `scripts/availability/overload` measures the times.
 
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -9,22 +8,15 @@ use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use crate::harness::{Client, Node, Start, concurrency, eventually, rate, run};
+use crate::harness::{Client, Node, Start, concurrency, eventually, rate, run, slowdown};
 
 /// At 10 ms each, their requests would wait for 5 s.
 const CALLERS: usize = 500;
 
-/// Starts a node whose only request thread needs 10 ms to read a POST.
 async fn slow_node() -> Node {
     let start = Start::dev();
-    let [library, settings] =
-        ["slowdown.so", "slowdown"].map(|it| start.test_dir().path().join(it));
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/availability/overload/slowdown.c");
-    let built = Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status();
-    assert!(built.unwrap().success());
-    std::fs::write(&settings, [0, 10, 0, 0].map(u32::to_ne_bytes).concat()).unwrap();
-    let start = start.env("LD_PRELOAD", library.to_str().unwrap()).env("TOKIO_WORKER_THREADS", "1");
-    start.env("SLOWDOWN_FILE", settings.to_str().unwrap()).run().await
+    let env = slowdown(start.test_dir().path());
+    env.iter().fold(start, |start, (name, value)| start.env(name, value)).run().await
 }
 
 async fn metric(client: &Client, name: &str) -> u64 {

@@ -47,7 +47,7 @@ pub async fn acquire(
     count_first_item(&service, &batch)?;
     let validate = |slot: &mut Slot, body| acquire_item(&service, &batch, slot, body);
     let (mut response, indexes, items) =
-        parse(&service, &batch, validate, |item| Some(item.flow())).await?;
+        parse(&service, &batch, validate, |item| service.flow_if_new(item)).await?;
     let respond = |at, result: Attempt<Acquired>| {
         let Some(index) = indexes.get(at) else { return };
         let render = |it: Acquired, group: &str| (status_and_body(&it, group), it.quotas);
@@ -168,7 +168,7 @@ async fn parse<'a, B: DeserializeOwned, T: Sync>(
     service: &'a Service,
     batch: &BufferedRequest,
     mut validate: impl FnMut(&mut Slot, B) -> Result<T, Failure>,
-    flow_of: fn(&T) -> Option<Flow>,
+    flow_of: impl Fn(&T) -> Option<Flow>,
 ) -> Result<(BatchResponse<'a>, Vec<usize>, Vec<T>), Failure> {
     let Batch { items }: Batch<Box<RawValue>> = batch.json()?;
     if items.len() > BATCH_ITEMS_MAX {

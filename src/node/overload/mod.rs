@@ -22,6 +22,7 @@
 mod arrivals;
 mod flow;
 mod queue;
+mod recent;
 mod rotation;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use ratequeue_limiter::RequestId;
 use tokio::sync::oneshot;
 
 use crate::telemetry::overload::OverloadReport;
@@ -41,6 +43,7 @@ use arrivals::Arrival;
 pub use flow::Flow;
 pub use queue::Attempt;
 use queue::{Decisions, Queue};
+use recent::Recent;
 
 /// Further items of a batch that cost as much as one request.
 const ITEMS_PER_TOKEN: usize = 8;
@@ -58,6 +61,8 @@ const WATCH_EVERY: u32 = 32;
 pub struct Turns {
     pub report: OverloadReport,
     queue: Mutex<Queue>,
+    /// The requests whose leases wait in another region. Their polls need no turn.
+    relayed_waiters: Mutex<Recent<()>>,
     /// Lets the flows that repeat continue one slice at a time.
     repeating: tokio::sync::Mutex<()>,
     /// Copies of the queue's state, so that a request without a backlog takes no lock.
@@ -92,8 +97,14 @@ impl Turns {
 
     /// Lets other requests run after each slice of a batch, whose `done` items have been handled.
     /// Otherwise they would wait for a whole batch at each of their steps.
+    ///
+    /// A batch that needs no turn has no flow, and never yields: each yield waits behind the backlog.
     pub async fn yield_between_slices(&self, done: usize, flow: impl FnOnce() -> Option<Flow>) {
-        if done.is_multiple_of(SLICE_ITEMS) && self.is_engaged() && !self.give_way(flow).await {
+        if done.is_multiple_of(SLICE_ITEMS)
+            && self.is_engaged()
+            && let Some(flow) = flow()
+            && !self.give_way(|| Some(flow)).await
+        {
             tokio::task::yield_now().await;
         }
     }
@@ -109,6 +120,23 @@ impl Turns {
             tokio::task::yield_now().await;
         }
         repeats
+    }
+
+    /// Records whether the lease of a relayed request is waiting.
+    pub fn record_relayed(&self, request: &RequestId, is_waiting: bool) {
+        let mut waiters = self.relayed_waiters.lock();
+        let key = waiters.key(request);
+        if is_waiting {
+            waiters.insert(key, ());
+        } else {
+            waiters.remove(key);
+        }
+    }
+
+    /// Returns true if the last reply that this node relayed for a request had a waiting lease.
+    pub fn is_relayed_waiter(&self, request: &RequestId) -> bool {
+        let waiters = self.relayed_waiters.lock();
+        waiters.contains(waiters.key(request))
     }
 
     /// Asks for a turn for a request with `items` acquires.

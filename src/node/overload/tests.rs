@@ -184,6 +184,15 @@ async fn the_batches_of_a_retry_loop_together_get_one_slice_for_each_step_of_ano
     assert!((STEPS / 2..=STEPS + 1).contains(&slices), "{slices} slices");
 }
 
+#[tokio::test]
+async fn a_batch_that_needs_no_turn_never_yields() {
+    let turns = Arc::<Turns>::default();
+    turns.with_queue(|queue, now| queue.hold(&flow(0, 0, 0), WINDOW, now));
+    assert!(turns.yield_between_slices(SLICE_ITEMS, || None).now_or_never().is_some());
+    let new = || Some(flow(0, 0, 1));
+    assert!(turns.yield_between_slices(SLICE_ITEMS, new).now_or_never().is_none());
+}
+
 #[test]
 fn grants_end_the_hold_on_a_flow() {
     let (mut queue, a, now) = (Queue::default(), flow(0, 0, 0), Instant::now());

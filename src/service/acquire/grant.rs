@@ -34,6 +34,12 @@ impl Service {
             Ok(Routed::Relayed(reply)) if !item.context.can_retry => {
                 RemoteLeaseGuard::new(&self.node, reply, &item.context)
             }
+            Ok(Routed::Relayed(reply)) if item.acquire.wait_ms.get() > 0 => {
+                if let Some(is_waiting) = reply.is_waiting() {
+                    self.node.turns.record_relayed(&item.acquire.request, is_waiting);
+                }
+                None
+            }
             Ok(_) | Err(_) => None,
         };
         PendingItem { result, remote, refreshes: 0 }

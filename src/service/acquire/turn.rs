@@ -19,7 +19,8 @@ use crate::service::router::placement_of;
 /// An acquire is shed when its turn is this much later than its `wait_ms`. The clients give up on an
 /// attempt after 4 s.
 const SHED_AFTER: Duration = Duration::from_millis(3_500);
-/// An acquire of another region that may be a poll goes on without a turn after this long.
+/// An acquire of another region goes on without a turn after this long, if it may be the poll of a
+/// lease that another node has relayed.
 const RELAY_AFTER: Duration = Duration::from_secs(5);
 /// Any other acquire goes on without a turn after this long, before a gateway closes its connection.
 const WAIT_MAX: Duration = Duration::from_secs(20);
@@ -129,7 +130,12 @@ impl Service {
 
     /// Lets other requests run now and then, while a batch's items are handled.
     pub(super) async fn yield_between_slices(&self, items: &[AcquireItem], done: usize) {
-        self.node.turns.yield_between_slices(done, || items.first().map(AcquireItem::flow)).await;
+        self.node.turns.yield_between_slices(done, || self.flow_if_new(items.first()?)).await;
+    }
+
+    /// Returns the flow of an item, unless it is a poll or a retry.
+    pub fn flow_if_new(&self, item: &AcquireItem) -> Option<Flow> {
+        (!self.is_known(item)).then(|| item.flow())
     }
 
     /// Lets other requests run before a rejection is handled, if its flow is a retry loop.
@@ -149,7 +155,7 @@ impl Service {
         self.node.member().map_or(Duration::ZERO, |member| self.commit_time(&member.global))
     }
 
-    /// Returns `None` unless this node is in the item's group. Only then can it recognize a poll.
+    /// Returns `None` unless this node is in the item's group. Only then can it recognize every poll.
     fn shed_after(&self, AcquireItem { acquire, .. }: &AcquireItem) -> Option<Duration> {
         let member = self.node.member()?;
         member.group_of(&placement_of(member, acquire).ok()??)?;
@@ -163,15 +169,17 @@ impl Service {
             && (self.has_lease_for(&acquire.request) || holders.any(|it| it.is_unsettled(acquire)))
     }
 
-    /// Returns true if a group of this node has a lease with this request id.
+    /// Returns true if a group of this node has a lease with this request id, or if this node has
+    /// relayed such a lease that is waiting.
     pub fn has_lease_for(&self, request: &RequestId) -> bool {
         let mut groups = self.node.member().into_iter().flat_map(|member| member.groups());
         groups.any(|group| group.read(|state| state.has_lease_for(request)))
+            || self.node.turns.is_relayed_waiter(request)
     }
 }
 
 impl AcquireItem {
-    pub fn flow(&self) -> Flow {
+    fn flow(&self) -> Flow {
         Flow::Acquires {
             key: self.context.caller.key_id(),
             resource: self.acquire.resource.clone(),

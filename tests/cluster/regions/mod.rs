@@ -14,6 +14,7 @@ mod loss;
 mod partition;
 mod placement;
 mod restore;
+mod surge;
 mod visibility;
 mod voters;
 mod wan;
