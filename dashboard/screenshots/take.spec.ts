@@ -35,7 +35,7 @@ test("pictures", async ({ browser }) => {
     await new Promise((done) => setTimeout(done, LOAD_MS));
     for (const [name, height, show] of [
       ["overview", 740, overview],
-      ["resource", 1106, resource],
+      ["resource", 882, resource],
     ] as const) {
       const page = await browser.newPage({ viewport: { width: 1280, height }, colorScheme: "light" });
       await show(page, site?.url ?? demo.url);

@@ -9,7 +9,7 @@ const REQUESTS = 440;
 const INTERVAL_MS = 250;
 const SLOW_REQUESTS = [140, 141];
 
-test.use({ viewport: { width: 1280, height: 660 }, colorScheme: "light" });
+test.use({ viewport: { width: 1280, height: 900 }, colorScheme: "light" });
 
 test("timeouts", async ({ page, worker, home }) => {
   await worker.put("export", slots(2));
@@ -32,5 +32,8 @@ test("timeouts", async ({ page, worker, home }) => {
   await expect(button(page, "Zoom to the timeouts")).toBeHidden();
   await page.mouse.move(0, 0);
   const path = resolve(import.meta.dirname, "../../docs/images/timeouts.png");
-  await page.screenshot({ path, animations: "disabled" });
+  const box = await page.getByRole("region", { name: "History" }).boundingBox();
+  // The heading and the first two rows of charts.
+  const clip = { x: 0, y: (box?.y ?? 0) - 12, width: 1280, height: 606 };
+  await page.screenshot({ path, clip, animations: "disabled" });
 });
