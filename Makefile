@@ -185,8 +185,8 @@ test-billing: ## Compare the bill with a provider's ledger, in one short run
 	sdk/typescript/check.sh prepare
 	$(PYTEST_BILLING) -k short
 
-test-browser: ## Test the dashboard in Chromium
-	dashboard/e2e.sh
+test-browser: ## Test the dashboard in Chromium; test-release adds the slow tests
+	dashboard/e2e.sh --grep-invert @release
 
 test-packages: ## Build and test the tarball, image, Debian package and wheels
 	scripts/dist/build.sh --quick
@@ -206,6 +206,7 @@ test-release: setup-system ## Test the packages and the npm tarball, and run the
 	scripts/test.sh release
 	sdk/python/check.sh release
 	sdk/typescript/check.sh package
+	dashboard/e2e.sh --grep @release
 	$(MAKE) test-packages
 	RATEQUEUE_BINARY=$(CURDIR)/target/dist/image/ratequeue dashboard/e2e.sh
 
