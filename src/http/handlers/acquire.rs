@@ -22,7 +22,7 @@ use crate::service::{AcquireItem, Decided, RequestContext, Routed, Service};
 /// Grants the lease at once, after a wait in the queue, or rejects the request. Only a 200 is a
 /// grant: a 202 means that the lease is still waiting.
 #[utoipa::path(
-    post, path = "/v1/resources/{name}/acquire", tag = "leases",
+    post, path = "/v1/resources/{name}/acquire", operation_id = "acquireLease", tag = "leases",
     params(("name" = String, Path)),
     request_body = AcquireOptions,
     responses(
@@ -58,7 +58,7 @@ pub fn item_of(
 /// Grants a lease of the first resource in `any_of` that can grant at once. Otherwise the request
 /// waits in the queue of each, and the first grant wins. `resource` names the one that was charged.
 #[utoipa::path(
-    post, path = "/v1/acquire", tag = "leases",
+    post, path = "/v1/acquire", operation_id = "acquireFromPool", tag = "leases",
     request_body = PoolRequest,
     responses(
         (status = 200, description = "The lease is held", body = LeaseDetail),

@@ -35,7 +35,7 @@ const ITEM_SUFFIX_LEN: usize = "#255".len();
 /// The request does not wait: an item that is not granted at once and has a `wait_ms` gets status
 /// 202 with its queue position. The batch's Idempotency-Key has at most 124 characters.
 #[utoipa::path(
-    post, path = "/v1/acquire:batch", tag = "leases",
+    post, path = "/v1/acquire:batch", operation_id = "acquireBatch", tag = "leases",
     request_body = Batch<AcquireItemOptions>,
     responses((status = 200, description = "The result of each item, in order", body = Batch<Outcome<LeaseDetail>>))
 )]
@@ -118,7 +118,7 @@ fn acquire_item(
 
 /// Release several leases
 #[utoipa::path(
-    post, path = "/v1/release:batch", tag = "leases",
+    post, path = "/v1/release:batch", operation_id = "releaseBatch", tag = "leases",
     request_body = Batch<ReleaseItemOptions>,
     responses((status = 200, description = "The result of each item, in order", body = Batch<Outcome<ReleasedDetail>>))
 )]

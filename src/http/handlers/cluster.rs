@@ -21,7 +21,7 @@ use crate::service::Service;
 
 /// Get the cluster view of this node
 #[utoipa::path(
-    get, path = "/v1/cluster", tag = "monitoring",
+    get, path = "/v1/cluster", operation_id = "getCluster", tag = "monitoring",
     responses((status = 200, description = "Regions, nodes and groups", body = ClusterView))
 )]
 pub async fn view(State(service): State<Service>) -> Response {
@@ -30,7 +30,7 @@ pub async fn view(State(service): State<Service>) -> Response {
 
 /// List the nodes with their status
 #[utoipa::path(
-    get, path = "/v1/cluster/nodes", tag = "monitoring",
+    get, path = "/v1/cluster/nodes", operation_id = "listNodes", tag = "monitoring",
     responses((status = 200, description = "The status of each node that responded in time", body = NodesView))
 )]
 pub async fn nodes(State(service): State<Service>) -> Response {
@@ -42,7 +42,7 @@ pub async fn nodes(State(service): State<Service>) -> Response {
 /// Names the running nodes that have a slow or hung disk, too little CPU time, or bad links. Also
 /// lists what is about to fill or expire.
 #[utoipa::path(
-    get, path = "/v1/cluster/health", tag = "monitoring",
+    get, path = "/v1/cluster/health", operation_id = "listNodeHealth", tag = "monitoring",
     responses((status = 200, description = "The health of each node that this node reaches", body = HealthView))
 )]
 pub async fn health(State(service): State<Service>, request: BufferedRequest) -> Response {
@@ -51,7 +51,7 @@ pub async fn health(State(service): State<Service>, request: BufferedRequest) ->
 
 /// List the links between the regions
 #[utoipa::path(
-    get, path = "/v1/cluster/links", tag = "monitoring",
+    get, path = "/v1/cluster/links", operation_id = "listLinks", tag = "monitoring",
     responses((status = 200, description = "The links from each region that responded in time", body = LinksView))
 )]
 pub async fn links(State(service): State<Service>) -> Response {
@@ -63,7 +63,7 @@ pub async fn links(State(service): State<Service>) -> Response {
 /// The usage of a budget with `regional_copies` lacks the recent spend of a region whose report is
 /// overdue.
 #[utoipa::path(
-    get, path = "/v1/cluster/reports", tag = "monitoring",
+    get, path = "/v1/cluster/reports", operation_id = "listBudgetReports", tag = "monitoring",
     responses((status = 200, description = "One item for each region", body = ReportsView))
 )]
 pub async fn reports(State(service): State<Service>) -> Result<Response, Failure> {
@@ -74,7 +74,7 @@ pub async fn reports(State(service): State<Service>) -> Result<Response, Failure
 ///
 /// `ratequeue backup` stores this copy.
 #[utoipa::path(
-    get, path = "/v1/cluster/groups/{group}/copy", tag = "cluster",
+    get, path = "/v1/cluster/groups/{group}/copy", operation_id = "copyGroup", tag = "cluster",
     params(("group" = String, Path, description = "A region, or `global`")),
     responses(
         (status = 200, description = "Frames, each prefixed with its length as 4 little-endian bytes", body = [u8], content_type = "application/octet-stream"),
@@ -97,7 +97,7 @@ pub async fn copy(
 /// Starts bootstrap from this node's cluster file unless the cluster exists. Repeat the request
 /// until `formed` is true.
 #[utoipa::path(
-    post, path = "/v1/cluster/form", tag = "cluster",
+    post, path = "/v1/cluster/form", operation_id = "bootstrapCluster", tag = "cluster",
     responses((status = 200, description = "The progress", body = FormAnswer))
 )]
 pub async fn form(State(service): State<Service>) -> Response {
@@ -108,7 +108,8 @@ pub async fn form(State(service): State<Service>) -> Response {
 ///
 /// Returns the cluster that the node belongs to, and the nodes in `reach` that it could not reach.
 #[utoipa::path(
-    post, path = "/v1/cluster/adopt", tag = "cluster", request_body = AdoptRequest,
+    post, path = "/v1/cluster/adopt", operation_id = "adoptNode", tag = "cluster",
+    request_body = AdoptRequest,
     responses(
         (status = 200, description = "The cluster that the node belongs to", body = AdoptAnswer),
         (status = 400, description = "The request is intended for another node"),
@@ -140,7 +141,8 @@ struct ChangeResponse {
 /// Send this to the leader of the global group. The change completes automatically, and repeating
 /// the request only reports its progress.
 #[utoipa::path(
-    post, path = "/v1/cluster/changes", tag = "cluster", request_body = ChangeRequest,
+    post, path = "/v1/cluster/changes", operation_id = "changeMembers", tag = "cluster",
+    request_body = ChangeRequest,
     responses(
         (status = 200, description = "The progress", body = ChangeResponse),
         (status = 400, description = "The change was rejected and had no effect"),
@@ -161,7 +163,8 @@ pub async fn change(
 /// Send this to the current leader of the group. The new leader of the global group stays until it
 /// fails or a region cannot reach it.
 #[utoipa::path(
-    post, path = "/v1/cluster/transfer-leader", tag = "cluster", request_body = TransferLeaderRequest,
+    post, path = "/v1/cluster/transfer-leader", operation_id = "transferLeader", tag = "cluster",
+    request_body = TransferLeaderRequest,
     responses((status = 200, description = "The new leader", body = TransferLeaderAnswer),
               (status = 400, description = "The transfer was rejected"))
 )]
@@ -178,7 +181,8 @@ pub async fn transfer_leader(
 /// Send this to the node itself. Leadership is not moved to it until it restarts or ten minutes
 /// pass, and any that it has or wins moves to another voter.
 #[utoipa::path(
-    post, path = "/v1/cluster/drain", tag = "cluster", request_body = DrainRequest,
+    post, path = "/v1/cluster/drain", operation_id = "drainNode", tag = "cluster",
+    request_body = DrainRequest,
     responses((status = 200, description = "The node is ineligible", body = DrainAnswer),
               (status = 400, description = "The request is intended for another node"))
 )]

@@ -52,7 +52,8 @@ pub struct ListParams {
 /// release that was acknowledged before it was requested, unless it has `unreachable` or `warnings`.
 /// The row `(other)` needs `read` on `*`.
 #[utoipa::path(
-    get, path = "/v1/usage", tag = "monitoring", params(ListParams),
+    get, path = "/v1/usage", operation_id = "listDailyUsage", tag = "monitoring",
+    params(ListParams),
     responses((status = 200, description = "One page of rows", body = UsageList))
 )]
 pub async fn list(

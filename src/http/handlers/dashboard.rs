@@ -26,7 +26,7 @@ struct Dist;
 
 /// Get the dashboard
 #[utoipa::path(
-    get, path = "/", tag = "monitoring",
+    get, path = "/", operation_id = "getDashboard", tag = "monitoring",
     responses(
         (status = 200, description = "The page", body = String, content_type = "text/html"),
         (status = 304, description = "Not modified"),
@@ -38,7 +38,7 @@ pub async fn page(headers: HeaderMap) -> Result<Response, Failure> {
 
 /// Get a dashboard asset
 #[utoipa::path(
-    get, path = "/assets/{file}", tag = "monitoring",
+    get, path = "/assets/{file}", operation_id = "getAsset", tag = "monitoring",
     params(("file" = String, Path, description = "The file name")),
     responses(
         (status = 200, description = "The file", body = String, content_type = "text/javascript"),

@@ -43,7 +43,8 @@ pub struct DeleteParams {
 /// `prefix`, `lane` or `to`, and changes no limit and no budget. Repeat the request with each
 /// `next_cursor`, and for each placement. After an error, repeating it is safe.
 #[utoipa::path(
-    delete, path = "/v1/usage", tag = "monitoring", params(DeleteParams),
+    delete, path = "/v1/usage", operation_id = "deleteUsage", tag = "monitoring",
+    params(DeleteParams),
     responses((status = 200, description = "The rows that were or would be deleted", body = UsageDeletion))
 )]
 pub async fn delete(

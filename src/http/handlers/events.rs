@@ -61,7 +61,7 @@ pub struct EventParams {
 /// reports that the client is too slow, and ends the stream. Skip messages without data: they only
 /// update the id.
 #[utoipa::path(
-    get, path = "/v1/events", tag = "monitoring",
+    get, path = "/v1/events", operation_id = "streamEvents", tag = "monitoring",
     params(EventParams, ("Last-Event-ID" = Option<String>, Header, description = "The id of the last message received, to resume after it")),
     responses(
         (status = 200, description = "A stream of events", body = EventDetail, content_type = "text/event-stream"),

@@ -47,7 +47,8 @@ impl<S: Send + Sync> FromRequestParts<S> for KeyPath {
 ///
 /// The secret is returned only in this response.
 #[utoipa::path(
-    post, path = "/v1/keys", tag = "keys", request_body = CreateKeyRequest,
+    post, path = "/v1/keys", operation_id = "createKey", tag = "keys",
+    request_body = CreateKeyRequest,
     params(("Idempotency-Key" = Option<String>, Header, description = "1 to 128 visible ASCII characters")),
     responses(
         (status = 201, description = "The key and its secret", body = NewKey),
@@ -138,7 +139,7 @@ pub struct KeysParams {
 ///
 /// Keys are ordered by id. Secrets are not included.
 #[utoipa::path(
-    get, path = "/v1/keys", tag = "keys", params(KeysParams),
+    get, path = "/v1/keys", operation_id = "listKeys", tag = "keys", params(KeysParams),
     responses((status = 200, description = "One page of keys", body = List<KeyView>))
 )]
 pub async fn list(
@@ -158,7 +159,7 @@ pub async fn list(
 
 /// Get the API key of this request
 #[utoipa::path(
-    get, path = "/v1/keys/self", tag = "keys",
+    get, path = "/v1/keys/self", operation_id = "getCurrentKey", tag = "keys",
     responses(
         (status = 200, description = "The key, without its secret", body = KeyView),
         (status = 404, description = "This node does not require API keys", body = Problem, content_type = "application/problem+json"),
@@ -179,7 +180,8 @@ pub async fn own(Extension(caller): Extension<Caller>) -> Result<Response, Failu
 /// The new secret is returned only in this response. The current one stays valid for `overlap_ms`.
 /// The key keeps its expiry, and an expired key gets 400.
 #[utoipa::path(
-    post, path = "/v1/keys/{id}/rotate", tag = "keys", request_body = RotateKeyRequest,
+    post, path = "/v1/keys/{id}/rotate", operation_id = "rotateKey", tag = "keys",
+    request_body = RotateKeyRequest,
     params(("id" = String, Path, description = "The id of the key"),
            ("Idempotency-Key" = Option<String>, Header, description = "1 to 128 visible ASCII characters")),
     responses(
@@ -202,7 +204,7 @@ pub async fn rotate(
 ///
 /// Each node rejects the key once it has applied the log index of the response.
 #[utoipa::path(
-    delete, path = "/v1/keys/{id}", tag = "keys",
+    delete, path = "/v1/keys/{id}", operation_id = "revokeKey", tag = "keys",
     params(("id" = String, Path, description = "The id of the key"),
            ("Idempotency-Key" = Option<String>, Header, description = "1 to 128 visible ASCII characters")),
     responses(

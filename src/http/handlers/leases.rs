@@ -34,7 +34,7 @@ pub struct GetParams {
 /// Returns the lease in any state. With `wait_ms`, this is a long poll that ends when the lease
 /// leaves the queue.
 #[utoipa::path(
-    get, path = "/v1/leases/{id}", tag = "leases",
+    get, path = "/v1/leases/{id}", operation_id = "getLease", tag = "leases",
     params(("id" = String, Path, description = "The lease id"), GetParams),
     responses(
         (status = 200, description = "The lease", body = LeaseDetail),
@@ -62,7 +62,7 @@ pub async fn get(
 /// Releases a held lease or cancels a waiting one, and reports its usage and the provider's
 /// feedback.
 #[utoipa::path(
-    post, path = "/v1/leases/{id}/release", tag = "leases",
+    post, path = "/v1/leases/{id}/release", operation_id = "releaseLease", tag = "leases",
     params(("id" = String, Path, description = "The lease id")),
     request_body = ReleaseOptions,
     responses(
@@ -119,7 +119,7 @@ pub fn release_item(
 /// Sets a new deadline for a held lease, reports its usage so far and the provider's feedback, or
 /// both.
 #[utoipa::path(
-    post, path = "/v1/leases/{id}/extend", tag = "leases",
+    post, path = "/v1/leases/{id}/extend", operation_id = "extendLease", tag = "leases",
     params(("id" = String, Path, description = "The lease id")),
     request_body = ExtendOptions,
     responses(
@@ -200,7 +200,7 @@ fn matches_state(cursor: LeaseCursor, state: Option<ListState>) -> bool {
 
 /// List the leases of a resource
 #[utoipa::path(
-    get, path = "/v1/resources/{name}/leases", tag = "resources",
+    get, path = "/v1/resources/{name}/leases", operation_id = "listLeases", tag = "resources",
     params(("name" = String, Path), ListParams),
     responses(
         (status = 200, description = "One page of held and waiting leases", body = List<LeaseDetail>),

@@ -64,7 +64,7 @@ async fn first_match<T, F: Future<Output = Attempt<T>>>(
 /// Current usage carries over to the limits that keep their names. A name that a template matches
 /// becomes an override.
 #[utoipa::path(
-    put, path = "/v1/resources/{name}", tag = "resources",
+    put, path = "/v1/resources/{name}", operation_id = "putResource", tag = "resources",
     params(("name" = String, Path),
            ("If-None-Match" = Option<String>, Header, description = "`*` to create the resource only if it does not exist"),
            ("If-Match" = Option<String>, Header, description = "The ETags of the versions that may be replaced, or `*`")),
@@ -134,7 +134,7 @@ pub async fn put_with(
 /// Applies a JSON merge patch. The change takes effect with the next decision. Patching an instance
 /// of a template makes it an override.
 #[utoipa::path(
-    patch, path = "/v1/resources/{name}", tag = "resources",
+    patch, path = "/v1/resources/{name}", operation_id = "patchResource", tag = "resources",
     params(("name" = String, Path),
            ("If-Match" = Option<String>, Header, description = "The ETags of the versions that may be changed, or `*`")),
     request_body = ResourceUpdate,
@@ -217,7 +217,7 @@ pub async fn patch_with(
 /// Nothing is granted until the pause ends. Held leases are unaffected, and requests that may wait
 /// join the queue.
 #[utoipa::path(
-    post, path = "/v1/resources/{name}/pause", tag = "resources",
+    post, path = "/v1/resources/{name}/pause", operation_id = "pauseResource", tag = "resources",
     params(("name" = String, Path)),
     request_body = PauseRequest,
     responses(
@@ -242,7 +242,7 @@ pub async fn pause(
 /// Ends a pause of either cause. It also clears the debits from `observed` and resets the adaptive
 /// pace, even if the resource is not paused.
 #[utoipa::path(
-    post, path = "/v1/resources/{name}/resume", tag = "resources",
+    post, path = "/v1/resources/{name}/resume", operation_id = "resumeResource", tag = "resources",
     params(("name" = String, Path)),
     responses(
         (status = 200, description = "The resource", body = ResourceDetail),
@@ -280,7 +280,7 @@ async fn change_pause(
 ///
 /// The read is linearizable.
 #[utoipa::path(
-    get, path = "/v1/resources/{name}", tag = "resources",
+    get, path = "/v1/resources/{name}", operation_id = "getResource", tag = "resources",
     params(("name" = String, Path)),
     responses(
         (status = 200, description = "The resource", body = ResourceDetail),
@@ -316,7 +316,8 @@ pub struct ListParams {
 ///
 /// Lists the resources of all regions in name order.
 #[utoipa::path(
-    get, path = "/v1/resources", tag = "resources", params(ListParams),
+    get, path = "/v1/resources", operation_id = "listResources", tag = "resources",
+    params(ListParams),
     responses((status = 200, description = "One page of resources", body = List<ResourceDetail>))
 )]
 pub async fn list(
@@ -367,7 +368,7 @@ fn page_response(Page { items, more, unreachable }: Page<ResourceView>) -> Respo
 /// Rejects its waiting leases and discards its held ones. An override instead becomes an instance
 /// of its template again, and keeps its leases and usage.
 #[utoipa::path(
-    delete, path = "/v1/resources/{name}", tag = "resources",
+    delete, path = "/v1/resources/{name}", operation_id = "deleteResource", tag = "resources",
     params(("name" = String, Path),
            ("If-Match" = Option<String>, Header, description = "The ETags of the versions that may be deleted, or `*`")),
     responses(

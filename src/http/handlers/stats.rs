@@ -36,7 +36,7 @@ const NO_FEEDBACK: &str = "The pace keeps rising, because the resource has no qu
 ///
 /// Returns its current usage and its activity in the last 10 s.
 #[utoipa::path(
-    get, path = "/v1/resources/{name}/stats", tag = "monitoring",
+    get, path = "/v1/resources/{name}/stats", operation_id = "getResourceStats", tag = "monitoring",
     params(("name" = String, Path, description = "The resource")),
     responses(
         (status = 200, description = "The statistics, as this node sees them", body = StatsDetail),
@@ -183,7 +183,8 @@ pub struct SeriesParams {
 
 /// Get time series
 #[utoipa::path(
-    get, path = "/v1/stats", tag = "monitoring", params(SeriesParams),
+    get, path = "/v1/stats", operation_id = "getStatsSeries", tag = "monitoring",
+    params(SeriesParams),
     responses(
         (status = 200, description = "The series that this node has recorded", body = SeriesDetail),
         (status = 429, description = "Too many lists are queued"),
@@ -260,7 +261,10 @@ fn sort_by(text: &str) -> Result<SortBy, Failure> {
 }
 
 /// Check liveness
-#[utoipa::path(get, path = "/healthz", tag = "monitoring", responses((status = 200, description = "Alive")))]
+#[utoipa::path(
+    get, path = "/healthz", operation_id = "getHealth", tag = "monitoring",
+    responses((status = 200, description = "Alive"))
+)]
 pub async fn healthz() -> &'static str {
     ALIVE
 }
@@ -269,7 +273,7 @@ pub async fn healthz() -> &'static str {
 ///
 /// Succeeds once the node has opened its data directory.
 #[utoipa::path(
-    get, path = "/startupz", tag = "monitoring",
+    get, path = "/startupz", operation_id = "getStartup", tag = "monitoring",
     responses(
         (status = 200, description = "Started"),
         (status = 503, description = "The node is opening its data directory"),
@@ -284,7 +288,7 @@ pub async fn startupz() -> &'static str {
 /// Succeeds while the node can reach a quorum of its group and has caught up. Fails if its disk
 /// hangs or it cannot reach the global leader, while other nodes of its region can serve instead.
 #[utoipa::path(
-    get, path = "/readyz", tag = "monitoring",
+    get, path = "/readyz", operation_id = "getReadiness", tag = "monitoring",
     responses(
         (status = 200, description = "Ready"),
         (status = 503, description = "The node is not ready; the detail gives the reason"),
@@ -299,7 +303,7 @@ pub async fn readyz(State(service): State<Service>) -> Result<&'static str, Fail
 ///
 /// The values are at most a second old.
 #[utoipa::path(
-    get, path = "/metrics", tag = "monitoring",
+    get, path = "/metrics", operation_id = "getMetrics", tag = "monitoring",
     responses(
         (status = 200, description = "Prometheus text"),
         (status = 429, description = "Too many scrapes are queued"),

@@ -32,7 +32,7 @@ pub struct Params {
 /// Scans all its instances and overrides, including idle ones. A node reuses the result for 10 s,
 /// unless the template changes.
 #[utoipa::path(
-    get, path = "/v1/templates/{name}/stats", tag = "templates",
+    get, path = "/v1/templates/{name}/stats", operation_id = "getTemplateStats", tag = "templates",
     params(("name" = String, Path), Params),
     responses(
         (status = 200, description = "The result of the last scan", body = TemplateStats),

@@ -38,7 +38,7 @@ fn template_response(view: &ResourceView, group: &Group, warnings: Vec<String>) 
 /// The first acquire of a name that matches creates an instance. A change applies to all instances
 /// at once, and their usage carries over.
 #[utoipa::path(
-    put, path = "/v1/templates/{name}", tag = "templates",
+    put, path = "/v1/templates/{name}", operation_id = "putTemplate", tag = "templates",
     params(("name" = String, Path),
            ("If-None-Match" = Option<String>, Header, description = "`*` to create the template only if it does not exist"),
            ("If-Match" = Option<String>, Header, description = "The ETags of the versions that may be replaced, or `*`")),
@@ -75,7 +75,7 @@ pub async fn put(
 ///
 /// Applies a JSON merge patch to the template and, at the same log index, to all its instances.
 #[utoipa::path(
-    patch, path = "/v1/templates/{name}", tag = "templates",
+    patch, path = "/v1/templates/{name}", operation_id = "patchTemplate", tag = "templates",
     params(("name" = String, Path),
            ("If-Match" = Option<String>, Header, description = "The ETags of the versions that may be changed, or `*`")),
     request_body = ResourceUpdate,
@@ -102,7 +102,7 @@ pub async fn patch(
 ///
 /// The read is linearizable.
 #[utoipa::path(
-    get, path = "/v1/templates/{name}", tag = "templates",
+    get, path = "/v1/templates/{name}", operation_id = "getTemplate", tag = "templates",
     params(("name" = String, Path)),
     responses(
         (status = 200, description = "The template", body = TemplateDetail),
@@ -132,7 +132,8 @@ pub struct ListParams {
 ///
 /// Lists the templates of all regions in name order.
 #[utoipa::path(
-    get, path = "/v1/templates", tag = "templates", params(ListParams),
+    get, path = "/v1/templates", operation_id = "listTemplates", tag = "templates",
+    params(ListParams),
     responses((status = 200, description = "One page of templates", body = List<TemplateDetail>))
 )]
 pub async fn list(
@@ -167,7 +168,7 @@ pub struct DeleteParams {
 /// Its instances return to the enclosing template, with their leases, usage and pauses. Without one
 /// they are deleted too. Overrides remain.
 #[utoipa::path(
-    delete, path = "/v1/templates/{name}", tag = "templates",
+    delete, path = "/v1/templates/{name}", operation_id = "deleteTemplate", tag = "templates",
     params(("name" = String, Path), DeleteParams,
            ("If-Match" = Option<String>, Header, description = "The ETags of the versions that may be deleted, or `*`")),
     responses(

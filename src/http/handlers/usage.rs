@@ -27,7 +27,7 @@ pub struct GetParams {
 /// The read is linearizable. It also works for a lane or an instance of a template that is not in
 /// use, and creates neither.
 #[utoipa::path(
-    get, path = "/v1/resources/{name}/usage", tag = "resources",
+    get, path = "/v1/resources/{name}/usage", operation_id = "getUsage", tag = "resources",
     params(("name" = String, Path), GetParams),
     responses(
         (status = 200, description = "The usage", body = Usage),
@@ -51,7 +51,7 @@ pub async fn get(
 /// granted now. Leases that are held get no refund. Setting a limit also clears its debits from
 /// `observed`. A lane and its limit are set separately.
 #[utoipa::path(
-    post, path = "/v1/resources/{name}/usage", tag = "resources",
+    post, path = "/v1/resources/{name}/usage", operation_id = "setUsage", tag = "resources",
     params(("name" = String, Path)),
     request_body = UsageUpdate,
     responses(

@@ -1,5 +1,5 @@
-//! Completes the generated OpenAPI document with the parts that all operations share: ids,
-//! security, error responses, headers and parameter bounds.
+//! Completes the generated OpenAPI document with the parts that all operations share: security,
+//! error responses, headers and parameter bounds.
 
 use ratequeue_api::caps::{CURSOR_LEN_MAX, EVENT_PLACE_LEN_MAX, PAGE_ITEMS_MAX};
 use ratequeue_api::{Problem, header as names};
@@ -8,61 +8,6 @@ use serde_json::{Map, Value, json};
 
 use crate::http::auth::{Needs, ROUTES};
 use crate::http::conn::server::HEALTH;
-
-/// Operation ids, which become the method names of generated clients. They must not change.
-const OPERATION_IDS: &[(&str, &str, &str)] = &[
-    ("get", "/v1/resources", "listResources"),
-    ("get", "/v1/resources/{name}", "getResource"),
-    ("put", "/v1/resources/{name}", "putResource"),
-    ("patch", "/v1/resources/{name}", "patchResource"),
-    ("delete", "/v1/resources/{name}", "deleteResource"),
-    ("post", "/v1/resources/{name}/pause", "pauseResource"),
-    ("post", "/v1/resources/{name}/resume", "resumeResource"),
-    ("get", "/v1/resources/{name}/usage", "getUsage"),
-    ("post", "/v1/resources/{name}/usage", "setUsage"),
-    ("post", "/v1/resources/{name}/acquire", "acquireLease"),
-    ("get", "/v1/resources/{name}/leases", "listLeases"),
-    ("get", "/v1/resources/{name}/stats", "getResourceStats"),
-    ("get", "/v1/templates", "listTemplates"),
-    ("get", "/v1/templates/{name}", "getTemplate"),
-    ("put", "/v1/templates/{name}", "putTemplate"),
-    ("patch", "/v1/templates/{name}", "patchTemplate"),
-    ("delete", "/v1/templates/{name}", "deleteTemplate"),
-    ("get", "/v1/templates/{name}/stats", "getTemplateStats"),
-    ("post", "/v1/acquire", "acquireFromPool"),
-    ("get", "/v1/leases/{id}", "getLease"),
-    ("post", "/v1/leases/{id}/release", "releaseLease"),
-    ("post", "/v1/leases/{id}/extend", "extendLease"),
-    ("post", "/v1/acquire:batch", "acquireBatch"),
-    ("post", "/v1/release:batch", "releaseBatch"),
-    ("get", "/v1/stats", "getStatsSeries"),
-    ("get", "/v1/usage", "listDailyUsage"),
-    ("delete", "/v1/usage", "deleteUsage"),
-    ("get", "/v1/events", "streamEvents"),
-    ("get", "/v1/cluster", "getCluster"),
-    ("get", "/v1/cluster/nodes", "listNodes"),
-    ("get", "/v1/cluster/health", "listNodeHealth"),
-    ("get", "/v1/cluster/links", "listLinks"),
-    ("get", "/v1/cluster/reports", "listBudgetReports"),
-    ("get", "/v1/cluster/groups/{group}/copy", "copyGroup"),
-    ("post", "/v1/cluster/form", "bootstrapCluster"),
-    ("post", "/v1/cluster/adopt", "adoptNode"),
-    ("post", "/v1/cluster/changes", "changeMembers"),
-    ("post", "/v1/cluster/transfer-leader", "transferLeader"),
-    ("post", "/v1/cluster/drain", "drainNode"),
-    ("get", "/v1/keys", "listKeys"),
-    ("post", "/v1/keys", "createKey"),
-    ("get", "/v1/keys/self", "getCurrentKey"),
-    ("delete", "/v1/keys/{id}", "revokeKey"),
-    ("post", "/v1/keys/{id}/rotate", "rotateKey"),
-    ("get", "/healthz", "getHealth"),
-    ("get", "/startupz", "getStartup"),
-    ("get", "/readyz", "getReadiness"),
-    ("get", "/metrics", "getMetrics"),
-    ("get", "/openapi.json", "getOpenApi"),
-    ("get", "/", "getDashboard"),
-    ("get", "/assets/{file}", "getAsset"),
-];
 
 /// The operations that can return an error.
 #[derive(Debug, Clone, Copy)]
@@ -129,8 +74,6 @@ fn entries(value: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
 }
 
 fn complete_operation(method: &str, path: &str, operation: &mut Value) {
-    let id = OPERATION_IDS.iter().find(|(known, at, _)| (*known, *at) == (method, path));
-    operation["operationId"] = json!(id.map(|(_, _, id)| id));
     let is_public = |(known, at, needs): &(&str, &str, Needs)| {
         known.eq_ignore_ascii_case(method) && *at == path && *needs == Needs::Nothing
     };

@@ -92,7 +92,10 @@ pub fn document() -> String {
 }
 
 /// Get this OpenAPI document
-#[utoipa::path(get, path = "/openapi.json", tag = "monitoring", responses((status = 200, description = "The OpenAPI 3.1 document")))]
+#[utoipa::path(
+    get, path = "/openapi.json", operation_id = "getOpenApi", tag = "monitoring",
+    responses((status = 200, description = "The OpenAPI 3.1 document"))
+)]
 pub async fn serve() -> impl IntoResponse {
     static DOCUMENT: OnceLock<String> = OnceLock::new();
     let json = [(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];
