@@ -55,7 +55,9 @@ impl Service {
         template()?;
         // This replica may not have the instance yet.
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, group.read_barrier()).await;
-        Some(warnings::new_instance(name, &template()?.name))
+        // A tenant's first charges reach the global group only with its region's next report.
+        let has_copy = member.region.read(|state| state.copy_of(name).is_some());
+        template().filter(|_| !has_copy).map(|it| warnings::new_instance(name, &it.name))
     }
 
     /// Patches a name that a template covers, by creating an override with the patched definition.

@@ -330,11 +330,12 @@ async fn suspicious_prices_get_a_warning() {
     // may price any dimension.
     for line in [
         "template create models --match m/* --preset openai --price input=2.50,cache_read=1.25",
-        "resource set m/same --price input=1.25",
         "resource create plain --rate 1/s --price cached=1",
     ] {
         assert_eq!(assert_stderr(&cli(client, line).await, 0, &[]), "");
     }
+    let same = cli(client, "resource set m/same --price input=1.25").await;
+    assert_eq!(assert_stderr(&same, 0, &["m/same had no usage"]).lines().count(), 1);
     for target in ["resource set m/mini", "template set models"] {
         let lowered = cli(client, &format!("{target} --price input=0.15")).await;
         assert_stderr(

@@ -26,5 +26,4 @@ async fn lists_name_what_blocks_a_waiter_and_a_range_counts_timeouts() {
     let table = output("lease list r").await;
     let last: Vec<_> = table.lines().map(|line| line.rsplit("  ").next().unwrap().trim()).collect();
     assert_eq!(last, ["BLOCKED BY", "-", "slots"]);
-    assert!(output("stats r").await.contains("r: the first waiter is blocked by slots\n"));
 }

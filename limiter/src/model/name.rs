@@ -342,7 +342,7 @@ fn check_resource_name(text: &str) -> Result<(), BadName> {
     const WHY: &str = "must be 1 to 256 characters of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]";
     let why = match text.chars().find(|c| *c != '%' && !is_resource_name_char(*c)) {
         Some('*') if text.ends_with('*') => format!(
-            "{WHY}: it ends in '*', as only the `match` of a template does. To define every name \
+            "{WHY}: it has '*', as only the `match` of a template does. To define every name \
              with a prefix, use `ratequeue template create NAME --match 'PREFIX*'`, and to change \
              them, `ratequeue template set NAME`"
         ),

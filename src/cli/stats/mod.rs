@@ -169,11 +169,6 @@ fn notes_of(stats: &StatsDetail) -> impl Iterator<Item = String> {
     let recent = |n: u64, what: &str| (n > 0).then(|| format!("{what} in the last 10s: {n}"));
     [
         stats.paused.as_ref().map(|pause| format!("paused {}", resource::describe_pause(pause))),
-        stats
-            .head
-            .as_ref()
-            .filter(|head| !head.violated.is_empty())
-            .map(|head| format!("the first waiter is blocked by {}", head.violated.join(", "))),
         recent(stats.recent.timed_out, "requests that timed out"),
         (stats.deferred > 0).then(|| format!("late grants that wait: {}", stats.deferred)),
         resource::describe_blocks(stats),

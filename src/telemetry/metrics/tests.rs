@@ -69,6 +69,7 @@ fn metric_names_are_unique_and_follow_the_conventions() {
             "version",
             "certificate",
             "kind",
+            "priority",
         ];
         assert!(metric.labels.iter().all(|label| known_labels.contains(label)), "{}", metric.name);
     }
