@@ -217,7 +217,7 @@ async fn a_transfer_to_a_slow_disk_takes_one_term() {
 async fn a_faster_voter_does_not_depose_the_target_of_a_transfer() {
     let _machine = MachineLock::shared();
     let (cluster, disks) = cluster_with_disks().await;
-    // The election then takes longer than node 3 waits for it.
+    // The group is idle, so no node knows beforehand that the election takes over a second.
     disks[1].file("slow", "400");
     assert_success(&cluster.cli(&["transfer-leader", "--to", "2"]).await);
     wait_for_grant(cluster.at(2)).await;

@@ -33,8 +33,24 @@ pub(crate) struct Campaigns {
     timing: Timing,
     /// `None` if an entry was committed after the last vote.
     election: Mutex<Option<Election>>,
-    /// The end of the time that the target of a transfer has for its election.
-    transfer_until: Mutex<Option<Instant>>,
+    transfer: Mutex<Option<Transfer>>,
+}
+
+/// The time that the target of a transfer has for its election.
+#[derive(Debug, Clone, Copy)]
+struct Transfer {
+    began: Instant,
+    hold: Duration,
+}
+
+impl Transfer {
+    fn allow_for(&mut self, target_sync: Duration) {
+        self.hold = self.hold.max(target_sync * SYNCS).min(caps::CAMPAIGN_DELAY_MAX);
+    }
+
+    fn is_open(&self, now: Instant) -> bool {
+        now < self.began + self.hold
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -47,12 +63,19 @@ struct Election {
 
 impl Campaigns {
     pub fn new(group: String, timing: Timing) -> Self {
-        Self { group, timing, election: Mutex::default(), transfer_until: Mutex::default() }
+        Self { group, timing, election: Mutex::default(), transfer: Mutex::default() }
     }
 
     /// Records that a vote has just become durable, which took `took`.
     pub fn record_vote(&self, term: u64, took: Duration, now: Instant) {
         let mut election = self.election.lock();
+        // The target's first sync came before this vote. An idle leader could not measure it.
+        if let Some(transfer) = self.transfer.lock().as_mut()
+            && transfer.is_open(now)
+            && election.is_none()
+        {
+            transfer.allow_for((now - transfer.began).saturating_sub(took));
+        }
         let is_retry = election.is_some_and(|last| last.term < term);
         let failures = election.map_or(0, |last| last.failures.saturating_add(is_retry.into()));
         let backoff = self.timing.election_max.saturating_mul(2_u32.saturating_pow(failures) - 1);
@@ -72,15 +95,15 @@ impl Campaigns {
 
     /// Records the start of a transfer to a node whose syncs take `target_sync`, as far as is known.
     pub fn record_transfer(&self, target_sync: Duration, now: Instant) {
-        let hold = (target_sync * SYNCS).clamp(caps::TRANSFER_DELAY_MIN, caps::CAMPAIGN_DELAY_MAX);
-        *self.transfer_until.lock() = Some(now + hold);
+        let transfer = Transfer { began: now, hold: caps::TRANSFER_DELAY_MIN };
+        self.transfer.lock().insert(transfer).allow_for(target_sync);
     }
 
     /// Records a commit, which shows that the last election has succeeded.
     pub fn record_commit(&self) {
         // Without a vote, the commit belongs to the term before the transfer.
         if self.election.lock().take().is_some() {
-            *self.transfer_until.lock() = None;
+            *self.transfer.lock() = None;
         }
     }
 
@@ -94,7 +117,7 @@ impl Campaigns {
 
     /// Returns true while the target of a transfer has time for its election.
     pub fn awaits_target(&self, now: Instant) -> bool {
-        self.transfer_until.lock().is_some_and(|until| now < until)
+        self.transfer.lock().is_some_and(|transfer| transfer.is_open(now))
     }
 }
 
@@ -138,6 +161,16 @@ mod tests {
         assert!(!is_due(500));
         campaigns.record_commit();
         assert!(is_due(0));
+    }
+
+    #[test]
+    fn a_slow_vote_request_gives_the_target_of_a_transfer_more_time() {
+        let (campaigns, now) = (campaigns(), Instant::now());
+        campaigns.record_transfer(Duration::ZERO, now);
+        campaigns.record_vote(2, ms(10), now + ms(410));
+        campaigns.record_vote(2, ms(10), now + ms(1_300));
+        assert!(campaigns.awaits_target(now + ms(1_599)));
+        assert!(!campaigns.awaits_target(now + ms(1_600)));
     }
 
     #[test]
