@@ -7,6 +7,7 @@ mod leader;
 mod members;
 mod nodes;
 mod save_usage;
+mod spool;
 mod status;
 mod target;
 mod up;

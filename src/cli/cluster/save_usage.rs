@@ -10,12 +10,12 @@ use ratequeue_api::caps::PAGE_ITEMS_MAX;
 use ratequeue_api::client::Client;
 use ratequeue_api::cluster::{ChangeKind, ClusterView};
 use ratequeue_api::daily::{DailyUsage, UsageFilter};
-use ratequeue_storage::AtomicFile;
 
+use super::spool::Spool;
 use super::{NodeReport, Nodes};
 use crate::auth::keyring::unix_ms;
 use crate::cli::duration;
-use crate::cli::output::{PRIVATE, printable, warn};
+use crate::cli::output::{printable, warn};
 
 /// A region that is running gets this long to serve each page.
 const PAGE_PATIENCE: Duration = Duration::from_secs(30);
@@ -68,12 +68,10 @@ pub async fn save_or_warn(nodes: &Nodes, leader: &NodeReport, region: &str) -> O
 
 /// Writes `{"daily": […], "monthly": […], "region": …}` to a new file, unless there are no rows.
 async fn save(source: &mut Source<'_>) -> Result<Option<PathBuf>, Box<dyn Error>> {
-    // The wait for a silent region invites an interrupt, which must not leave a temporary file.
-    source.next_page("month", &mut None).await?;
     let region = source.region;
     let path = new_path(region)?;
     let unwritable = |error| format!("cannot write {}: {error}", path.display());
-    let mut output = AtomicFile::create(&path, PRIVATE).map_err(unwritable)?;
+    let mut output = Spool::create(&path).map_err(unwritable)?;
     let mut write = |text: &str| output.file.write_all(text.as_bytes()).map_err(unwritable);
 
     write("{")?;
@@ -171,14 +169,8 @@ impl Source<'_> {
     }
 }
 
-/// Returns an unused path in the working directory. The Unix time in it tells repeated attempts apart.
+/// Returns a path in the working directory. The Unix time in it tells repeated attempts apart.
 fn new_path(region: &str) -> std::io::Result<PathBuf> {
     let now_ms = unix_ms();
-    let path =
-        std::path::absolute(format!("usage-{region}-{}-{now_ms}.json", duration::date(now_ms)))?;
-    if path.symlink_metadata().is_ok() {
-        Err(std::io::ErrorKind::AlreadyExists.into())
-    } else {
-        Ok(path)
-    }
+    std::path::absolute(format!("usage-{region}-{}-{now_ms}.json", duration::date(now_ms)))
 }
