@@ -179,10 +179,12 @@ class Scenario:
             self.commands += 1
             self.step(("backup", "--data", cluster.data_of(1), "--allow-partial", "--to", self.backup), {})
         cluster.describe("eu", *NEW)
+        if self.run.source == "night":
+            cluster.forget(OLD[1])  # As if a new node had its address.
         for node in NEW:
             self.step(("cert", "node", "--id", node), {})
         prepare = ("restore", "--region", "eu", "--from", self.backup, "--id", FIRST, "--data", data)
-        self.step(prepare, {"prepare": lambda: any(data.glob("region.rqb*"))})
+        next_steps = self.step(prepare, {"prepare": lambda: any(data.glob("region.rqb*"))})
         self.start(*NEW)
         self.commands += len(NEW)
 
@@ -193,8 +195,10 @@ class Scenario:
             changes = (cluster.view(FIRST) or {}).get("changes", [])
             return any("has checked" in (change["progress"] or "") for change in changes)
 
-        for node, name in zip(OLD, ("remove-first", "remove-second", "remove-last"), strict=True):
-            self.step(("cluster", "remove-node", "--id", node, "--shrink"), {name: is_changing})
+        removals = re.findall(r"ratequeue (cluster remove-node .*)", next_steps)
+        require(len(removals) == len(OLD), f"restore does not name each old node: {next_steps}")
+        for removal, name in zip(removals, ("remove-first", "remove-second", "remove-last"), strict=True):
+            self.step(tuple(removal.split()), {name: is_changing})
         self.told = self.budget("eu")
         moved = {"placement": "us", "limits": {"slots": {"kind": "concurrency", "quota": 1}}}
         eventually("a name is recreated", lambda: cluster.call(4, "PUT", "/v1/resources/moved", moved)[0] in (200, 201))
@@ -224,6 +228,7 @@ class Scenario:
             require(cluster.client(node).ok("GET", "/v1/resources/paused").get("paused"), "the pause is lost")
             leaked = Client(cluster.client(node).url, self.revoked, cluster.ca)
             require(leaked.request("GET", "/v1/resources/eu")[0] == 401, f"node {node} accepts a revoked key")
+        require(not any(cluster.data_of(FIRST).glob("region.rqb*")), "a copy of the backup is left")
         if self.run.step == "reconciling":
             cluster.client(FIRST).ok("GET", f"/v1/resources/filler-{FILLERS - 1}")
         if self.run.source == "survivor":

@@ -53,6 +53,22 @@ impl DataDir {
         sync_dir(self.path())
     }
 
+    /// Removes the partial copies of backups that a killed `restore` has left here.
+    ///
+    /// # Errors
+    /// On I/O errors.
+    pub fn remove_partial_backups(&self) -> io::Result<()> {
+        for entry in fs::read_dir(self.path())? {
+            let (path, backups) = (entry?.path(), [keys::FILE_RESTORED, keys::FILE_REGION]);
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let is_backup = backups.iter().any(|backup| name.starts_with(backup));
+            if is_backup && path.extension().is_some_and(|extension| extension == "tmp") {
+                fs::remove_file(&path)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Durably removes all logs and checkpoints, which an interrupted restore may have left.
     ///
     /// # Errors

@@ -70,6 +70,7 @@ impl Restore {
             );
             return Err(Failed::new(Exit::Data, text));
         }
+        data.remove_partial_backups().map_err(|error| self.write_error(&error))?;
 
         if let (Some(region), Some(node), Some(cluster)) = (&self.region, &node, &self.cluster) {
             return self.prepare_region(region, node, cluster, &data);
@@ -104,9 +105,9 @@ impl Restore {
         let backup = RegionBackup::read(pending.temporary_path(), region);
         let backup = backup.map_err(|error| unusable(error, &self.from))?;
         block_on(async {
-            let old = region::check(cluster, node, &backup).await?;
+            let removals = region::check(cluster, node, &backup).await?;
             self.keep(pending, data)?;
-            print(&region::summary(node, &backup, &old));
+            print(&region::summary(node, &backup, &removals));
             Ok(Exit::Done)
         })
     }

@@ -7,7 +7,7 @@ use ratequeue_api::cluster::{ClusterView, NodeView};
 use ratequeue_limiter::LEVEL_RESTORES;
 
 use crate::backup::region::RegionBackup;
-use crate::cli::cluster::{FILE, NodeReport, Nodes, check_authenticated};
+use crate::cli::cluster::{FILE, NodeReport, Nodes};
 use crate::cli::connection::Access;
 use crate::cli::output::printable;
 use crate::cli::this_node::Described;
@@ -16,16 +16,16 @@ use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
 use crate::telemetry::notices::date_of_day;
 
-/// Checks that the running cluster can take the region back from this backup. Returns the ids of the
-/// region's old nodes that are still members.
+/// Checks that the running cluster can take the region back from this backup. Returns the commands that
+/// remove the region's old nodes.
 pub async fn check(
     cluster: &Path,
     node: &Described,
     backup: &RegionBackup,
-) -> Result<Vec<u64>, Failed> {
+) -> Result<Vec<String>, Failed> {
     let access = Access::of_environment();
-    let view =
-        live_view(&Nodes::new(access.cluster(cluster)?.views(), access.clone(), FILE)).await?;
+    let listed = Nodes::new(access.cluster(cluster)?.views(), access.clone(), FILE);
+    let (url, view) = live_view(&listed).await?;
     let old = view.regions.get(&node.region).map(|it| it.nodes.clone()).unwrap_or_default();
     check_cluster(&view, node, backup)?;
     check_majority(&view, &node.region, &old)?;
@@ -44,15 +44,26 @@ pub async fn check(
         );
         return Err(Failed::new(Exit::Failed, text));
     }
-    Ok(old.iter().map(|node| node.id).collect())
+    let removal = |NodeView { id, .. }: &NodeView| {
+        // The file cannot list an old node whose address a new one has taken.
+        let target =
+            listed.region_of(*id).map_or_else(|_| format!(" --url {url}"), |_| String::new());
+        format!("ratequeue cluster remove-node --id {id} --shrink{target}")
+    };
+    Ok(old.iter().map(removal).collect())
 }
 
-/// Returns the view of the global leader.
-async fn live_view(nodes: &Nodes) -> Result<ClusterView, Failed> {
+/// Returns the URL and the view of the global leader.
+async fn live_view(nodes: &Nodes) -> Result<(String, ClusterView), Failed> {
     let polled = nodes.poll().await?;
     if !polled.iter().any(|it| it.has_voters(GLOBAL)) {
-        check_authenticated(&polled)?;
         let errors = polled.iter().filter_map(|it| Some((it.node.id, it.view.as_ref().err()?)));
+        if let Some((id, why)) = errors.clone().find(|(_, why)| why.needs_key()) {
+            let text = format!(
+                "node {id} requires an API key: set RATEQUEUE_API_KEY. Its response was: {why}"
+            );
+            return Err(Failed::new(Exit::Failed, text));
+        }
         let errors: Vec<String> = errors.map(|(id, why)| format!("\n  node {id}: {why}")).collect();
         let text = format!(
             "--region needs a running cluster, but no member responds. If all regions are lost, \
@@ -61,8 +72,8 @@ async fn live_view(nodes: &Nodes) -> Result<ClusterView, Failed> {
         );
         return Err(Failed::new(Exit::Unavailable, text));
     }
-    let view = nodes.leader(GLOBAL).await?.view;
-    view.map_err(|why| Failed::new(Exit::Unavailable, why.to_string()))
+    let NodeReport { node, view, .. } = nodes.leader(GLOBAL).await?;
+    Ok((node.http, view.map_err(|why| Failed::new(Exit::Unavailable, why.to_string()))?))
 }
 
 fn check_cluster(
@@ -117,16 +128,13 @@ fn check_majority(view: &ClusterView, region: &str, old: &[NodeView]) -> Result<
 }
 
 /// Describes the prepared node, and the rest of the procedure.
-pub fn summary(node: &Described, backup: &RegionBackup, old: &[u64]) -> String {
+pub fn summary(node: &Described, backup: &RegionBackup, removals: &[String]) -> String {
     let Described { id, region, .. } = node;
-    let removals: String = old
-        .iter()
-        .map(|id| format!("  ratequeue cluster remove-node --id {id} --shrink\n"))
-        .collect();
+    let removals: String = removals.iter().map(|command| format!("  {command}\n")).collect();
     format!(
         "Prepared node {id} to restore region {region} from backup {} of {}.\n\
          The region's usage since that backup is lost.\n\
-         Next, start this node, and run these commands with --cluster FILE:\n{removals}  \
+         Next, start this node, and run these commands with RATEQUEUE_CLUSTER set:\n{removals}  \
          ratequeue cluster add-node --id {id}\n\
          Then start and add the region's other new nodes, and run `ratequeue cluster rebalance`.\n",
         backup.checksum,

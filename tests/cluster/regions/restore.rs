@@ -107,7 +107,10 @@ async fn a_region_returns_from_an_old_backup() {
     assert_bad_backups_fail(&cluster, &backup).await;
     assert_failure(&prepare(&cluster, &backup).await, 1, &["nodes [1]", "still respond"]);
     cluster.node_mut(1).kill().await;
+    let of_killed_attempt = cluster.node(NEW).data.join("region.rqb.1.tmp");
+    fs::write(&of_killed_attempt, "partial").unwrap();
     let next_steps = assert_success(&prepare(&cluster, &backup).await);
+    assert!(!of_killed_attempt.exists());
     assert!(next_steps.contains("usage since that backup is lost"), "{next_steps}");
 
     // The new node has the backup's group from here on, but must not serve it.
