@@ -11,11 +11,12 @@ requests from ``callers`` threads. Prints the seconds that they take.
 import asyncio
 import contextlib
 import json
-import resource
+import re
 import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import httpx
 
@@ -64,6 +65,11 @@ def compete(job):
     return time.monotonic() - began
 
 
+def peak_memory():
+    """Returns bytes. ``ru_maxrss`` would start at the size of the parent, which hides any growth below that."""
+    return int(re.search(r"VmHWM:\s*(\d+) kB", Path("/proc/self/status").read_text())[1]) * 1024
+
+
 async def visit(job):
     reply = {"usage": {"prompt_tokens": 1, "completion_tokens": 20}}
     http = httpx.AsyncClient(transport=httpx.MockTransport(lambda _: httpx.Response(200, json=reply)))
@@ -76,7 +82,7 @@ async def visit(job):
     sizes, fifth = [], job["tenants"] // 5
     for tenants in (iter(range(fifth)), iter(range(fifth, job["tenants"]))):
         await asyncio.gather(*(call(tenants) for _ in range(64)))
-        sizes.append(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)
+        sizes.append(peak_memory())
     return sizes
 
 
