@@ -294,7 +294,7 @@ aging: release-build ## Take a node through 900 simulated days, and check that n
 	scripts/venv.sh
 	RATEQUEUE_BIN=target/release/ratequeue $(PYTEST) -rP tests/aging -k long
 
-billing: debug-build ## Compare the bill with a provider's ledger, under every ending and fault: SEEDS=20
+billing: debug-build ## Compare the bill with a provider's ledger, under every ending and fault: SEEDS=20 (needs root)
 	sdk/python/install.sh
 	sdk/typescript/check.sh prepare
 	RATEQUEUE_BILLING_SEED=$(or $(SEED),1) RATEQUEUE_BILLING_SEEDS=$(or $(SEEDS),20) $(PYTEST_BILLING) -k long --numprocesses 3
