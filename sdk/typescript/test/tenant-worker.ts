@@ -54,6 +54,9 @@ async function visit(tenants: number): Promise<number[]> {
     });
     assert.ok(globalThis.gc);
     globalThis.gc();
+    // A FinalizationRegistry holds each collected response's body until its callback has run.
+    await sleep(300);
+    globalThis.gc();
     sizes.push(process.memoryUsage().heapUsed);
   }
   return sizes;
