@@ -20,7 +20,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::body;
-use super::conn::turn::HasWaited;
 use super::problem::Failure;
 use super::relayed::{self, Relayed};
 use super::validate::READ_ONLY;
@@ -31,6 +30,10 @@ use crate::service::{Caller, Denied, RequestContext, Service};
 /// Timeout for receiving a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static(names::IDEMPOTENCY_KEY);
+
+/// A request extension: the request's connection has had a turn.
+#[derive(Debug, Clone, Copy)]
+pub struct HasWaited;
 
 /// The request id: the client's `Idempotency-Key`, or a generated one. Handlers receive it scoped
 /// to the client's API key.

@@ -4,9 +4,7 @@
 //! user's choice. The dashboard has the same rule in `words/money.ts`.
 
 use ratequeue_input::money;
-use ratequeue_limiter::{ResourceSpec, SPEND};
-
-use super::convert;
+use ratequeue_limiter::{Cost, ResourceSpec, SPEND};
 
 /// The start of the names that `--spend` gives its limits.
 pub const NAME_PREFIX: &str = "spend_per_";
@@ -24,7 +22,7 @@ pub fn is_money(name: &str, cost: Option<&str>) -> bool {
 pub fn small_caps(spec: &ResourceSpec, is_set: impl Fn(&str) -> bool) -> Vec<String> {
     let warnings = spec.limits.iter().filter_map(|(name, limit)| {
         let (name, cap) = (name.as_str(), limit.rule.capacity());
-        let is_cap = is_money(name, Some(convert::cost_name(&limit.cost)));
+        let is_cap = matches!(&limit.cost, Cost::Dimension(it) if is_money(name, Some(it.as_str())));
         (is_cap && cap < AMOUNT_PLAUSIBLE_MIN && is_set(name)).then(|| {
             format!(
                 "Limit \"{name}\" {IN_MILLIONTHS}, so {cap} means {}. For {cap}.00, write {cap}000000.",

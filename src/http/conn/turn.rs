@@ -17,7 +17,7 @@ use ratequeue_limiter::RequestId;
 use tokio::net::TcpStream;
 
 use crate::http::auth;
-use crate::http::extract::RequestKey;
+use crate::http::extract::{HasWaited, RequestKey};
 use crate::node::overload::{Attempt, Flow};
 use crate::service::{Caller, Service};
 
@@ -26,10 +26,6 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The bytes and the headers of a request that are looked at.
 const PEEK_BYTES: usize = 2_048;
 const HEADERS_MAX: usize = 32;
-
-/// A request extension: the request's connection has had a turn.
-#[derive(Debug, Clone, Copy)]
-pub struct HasWaited;
 
 /// The client closed its connection before it was read.
 #[derive(Debug)]
