@@ -185,6 +185,8 @@ fn nodes(probes: &[NodeProbe], groups: &BTreeMap<&str, GroupState<'_>>) -> Vec<F
             format!(". If most nodes have lost their data, {WHOLE_RESTORE}")
         } else if groups.values().any(GroupState::lacks_quorum) {
             String::new()
+        } else if groups.get(GLOBAL).is_some_and(|global| !is_member(global.view, id)) {
+            ". It is not a member, so if it was removed, delete it from the cluster file".to_owned()
         } else if groups.contains_key(region.as_str()) {
             format!(
                 ". If its data is lost, run `ratequeue cluster replace-node --id {id} --with NEW`"

@@ -173,6 +173,19 @@ fn a_voter_counts_only_if_the_leader_reaches_it() {
 }
 
 #[test]
+fn a_removed_node_is_deleted_from_the_file_rather_than_replaced() {
+    let removed = problems_after(|nodes| {
+        for view in nodes.iter_mut().flat_map(|probe| probe.view.as_mut()) {
+            view.groups.get_mut("eu").unwrap().voters = vec![1, 2];
+            view.groups.insert("global".to_owned(), view.groups["eu"].clone());
+        }
+        nodes[2].view = Err(PollError::TimedOut);
+    });
+    assert!(removed.contains("delete it from the cluster file"), "{removed}");
+    assert!(!removed.contains("replace-node"), "{removed}");
+}
+
+#[test]
 fn a_lost_region_is_removed_rather_than_replaced() {
     let lost = problems_after(|nodes| {
         // Node 3 is the only node of its region, and is down.
