@@ -185,6 +185,7 @@ async fn a_name_that_fails_does_not_stop_the_others() {
     assert!(client.put(&url("o:a", ""), json!({"limits": cap(9)})).await.is_success());
     set_used(client, &format!("o:{}", "b".repeat(254)), 1).await;
     set_used(client, "o:c", 3).await;
+    client.post(&url("o:a", "/pause"), json!({})).await.is(200);
     let output = cli(client, "resource copy-usage o:* new:*").await;
     assert_stderr(
         &output,
@@ -192,6 +193,7 @@ async fn a_name_that_fails_does_not_stop_the_others() {
         &["o:a: cannot become new:a", "calendar", "2 of 3 could not be copied"],
     );
     assert_eq!(gauge(client, "new:c").await, (100, 3));
+    client.post(&url("new:a", "/acquire"), json!({})).await.problem(429, "paused");
 }
 
 #[tokio::test]

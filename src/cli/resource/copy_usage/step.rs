@@ -55,18 +55,20 @@ pub async fn copy(client: &Client, pair: &Pair, dry_run: bool) -> Result<Vec<Str
     ResourceName::new(&pair.new)
         .map_err(|bad| Failed::new(Exit::Refused, format!("cannot become {}: {bad}", pair.new)))?;
     let mut step = Step { client, pair, dry_run, planned: None, changes: Vec::new() };
+    // A tenant whose override fails must still not start without its pause and its spend.
+    let mut overridden = Ok(());
     if pair.has_settings
         && let Some(old) = definition(client, &pair.old).await?
     {
         let new = definition(client, &pair.new).await?;
         if old.template.is_none() {
-            step.copy_override(&old, new.as_ref()).await?;
+            overridden = step.copy_override(&old, new.as_ref()).await;
         }
         if let Some(pause) = &old.paused {
             step.copy_pause(pause, new.and_then(|new| new.paused)).await?;
         }
     }
-    step.copy_usage().await?;
+    overridden.and(step.copy_usage().await)?;
     Ok(step.changes)
 }
 
@@ -101,8 +103,10 @@ impl Step<'_> {
         // The usage of a name has the setting of its template, and the node chooses its placement.
         let has_copies = self.new_usage().await?.regional_copies;
         (config.placement, config.regional_copies) = (None, has_copies.then_some(true));
-        validate::resource(name, &config)
-            .map_err(|problem| refused(format!("cannot become {name}: {}", problem.detail)))?;
+        validate::resource(name, &config).map_err(|problem| {
+            let remedy = format!("Change the override, or create {name} yourself, and copy again");
+            refused(format!("cannot become {name}: {} {remedy}", problem.detail))
+        })?;
 
         if self.dry_run {
             self.planned = Some(old.clone());
