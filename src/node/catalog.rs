@@ -141,6 +141,13 @@ impl Member {
         !self.is_there(&claim.placement)
     }
 
+    /// Returns the removed region for which a name, or a template that matches it, is still reserved.
+    pub fn lost_placement(&self, name: &ResourceName) -> Option<String> {
+        let claim =
+            self.global.read(|state| state.claim(name).or_else(|| state.prefix_claim(name)));
+        claim.filter(|claim| self.is_gone(claim)).map(|claim| claim.placement.to_string())
+    }
+
     /// Returns a name's recent placements from local state, excluding removed regions.
     pub fn past_placements(&self, name: &ResourceName) -> Vec<Placement> {
         let past = self.global.read_now(|state, now| state.past_claims(name, now));

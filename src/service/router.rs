@@ -331,10 +331,13 @@ impl<'a> Router<'a> {
 /// # Errors
 /// The resources have different placements.
 pub fn placement_of(member: &Member, acquire: &Acquire) -> Result<Option<String>, ServiceError> {
-    let mut placed =
-        acquire.members().filter_map(|name| Some((name, member.locate(name)?.placement)));
-    let Some((first, placement)) = placed.next() else { return Ok(None) };
-    match placed.find(|(_, other)| *other != placement) {
+    let locate = |name| member.locate(name).map(|home| home.placement);
+    let found = acquire.members().find_map(|name| Some((name, locate(name)?)));
+    let Some((first, placement)) = found else { return Ok(None) };
+    // A removed region may be about to be restored. A mismatch lets the client use the other members.
+    let mut others = (acquire.members().filter(|name| *name != first))
+        .filter_map(|name| Some((name, locate(name).or_else(|| member.lost_placement(name))?)));
+    match others.find(|(_, other)| *other != placement) {
         None => Ok(Some(placement)),
         Some((name, other)) => {
             let (first, other) = ((first.clone(), placement), (name.clone(), other));

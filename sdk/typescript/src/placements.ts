@@ -62,8 +62,8 @@ export function choose(queues: Queue[], at: number): number {
   const ranked = queues
     .map((queue, index) => ({ index, waiters: queue.waiters, ms: queue.expectedWaitMs(at) }))
     .filter(({ ms }) => !isMuchSlower(ms, fastestMs))
-    .map((each) => ({ ...each, ms: each.ms + Math.random() * JITTER_MS }))
-    .sort((a, b) => a.waiters - b.waiters || a.ms - b.ms);
+    .map((each) => ({ ...each, ms: each.ms + Math.random() * JITTER_MS, lot: Math.random() }))
+    .sort((a, b) => a.waiters - b.waiters || a.ms - b.ms || a.lot - b.lot);
   return ranked[0]?.index ?? 0;
 }
 
@@ -102,6 +102,10 @@ export class Placements {
       members.set(placement, [...(members.get(placement) ?? []), name]);
     }
     return [...members].map(([placement, names]) => ({ placement, resources: names, key: names.join(" ") }));
+  }
+
+  knows(resources: readonly string[]): boolean {
+    return resources.every((name) => this.#placements.has(name));
   }
 
   splits(pool: readonly string[]): boolean {

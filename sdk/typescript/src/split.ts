@@ -207,8 +207,8 @@ export class SplitAcquisition<G extends { view: LeaseView }> {
         throw new Resplit();
       }
       placements.markUp(part.placement);
-      // A missing member fails the call, as in any pool. One that is deleted during the wait does not.
-      const isMissing = error instanceof NotFound && !(waitMs && this.#hadEffect);
+      // An unknown member fails the call, as in any pool. A known one may be missing while its region is restored.
+      const isMissing = error instanceof NotFound && !placements.knows(part.resources);
       if (!error.budget && (isMissing || (error instanceof Rejected && !waitMs))) throw error;
       this.#refusals.set(part.key, error);
       return undefined;

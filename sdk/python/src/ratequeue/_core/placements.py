@@ -67,7 +67,7 @@ def choose(queues: Sequence[Queue], now: float) -> int:
     waits = [queue.expected_wait(now) for queue in queues]
     return min(
         (index for index, wait in enumerate(waits) if not _is_much_slower(wait, min(waits))),
-        key=lambda index: (len(queues[index].waiters), waits[index] + random.uniform(0, JITTER)),
+        key=lambda index: (len(queues[index].waiters), waits[index] + random.uniform(0, JITTER), random.random()),
     )
 
 
@@ -104,6 +104,9 @@ class Placements:
         for name, placement in zip(resources, placements):
             members.setdefault(placement or first, []).append(name)
         return [Part(placement, tuple(names)) for placement, names in members.items()]
+
+    def knows(self, resources: Sequence[str]) -> bool:
+        return all(name in self._placements for name in resources)
 
     def splits(self, request: AcquireRequest) -> bool:
         pool = request.whole_pool

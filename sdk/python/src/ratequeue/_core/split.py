@@ -182,8 +182,8 @@ class SplitAcquire(Generic[G]):
                 self._resplits += 1
                 raise _Resplit(str(error)) from error
             self._placements.mark_up(part.placement)
-            # A missing member fails the call, as in any pool. One that is deleted during the wait does not.
-            is_missing = isinstance(error, NotFound) and not (wait and self._had_effect)
+            # An unknown member fails the call, as in any pool. A known one may be missing while its region is restored.
+            is_missing = isinstance(error, NotFound) and not self._placements.knows(part.resources)
             if not error.budget and (is_missing or (isinstance(error, Rejected) and not wait)):
                 raise
             self._refusals[part] = error
