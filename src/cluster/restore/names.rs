@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 use futures::future::try_join_all;
 use ratequeue_limiter::{
-    ClaimName, Command, Condition, DeleteResource, FenceClaims, Placement, RequestId, ResourceName,
+    ClaimName, Command, Condition, DeleteResource, FenceClaims, Placement, Refusal, RequestId,
+    ResourceName,
 };
 
 use super::{Obstacle, submit};
@@ -40,6 +41,7 @@ pub async fn reconcile(
         claim.is_some_and(|claim| claim.placement == *region && claim.pattern == *pattern)
     };
     raise_fence(member).await?;
+    reserve_templates(member, region, definitions).await?;
     for (nth, batch) in definitions.chunks(BATCH).enumerate() {
         node.changes.show(Some(format!(
             "node {} has checked {} names",
@@ -64,6 +66,28 @@ pub async fn reconcile(
         try_join_all(batch.iter().map(|name| delete(member, name))).await?;
     }
     Ok(Names { dropped, missing: missing(member, region, definitions).await })
+}
+
+/// Reserves the templates again whose names are free. A template also loses its reservation when one
+/// name that it matches is created elsewhere, and dropping it would reset the usage of all its instances.
+async fn reserve_templates(
+    member: &Member,
+    region: &Placement,
+    definitions: &[Definition],
+) -> Result<(), Refused> {
+    let is_free = |(name, pattern): &&Definition| {
+        pattern.is_some() && member.global.read(|state| state.claim(name).is_none())
+    };
+    for (resource, pattern) in definitions.iter().filter(is_free).cloned() {
+        let template = resource.template_name().to_owned();
+        let claim = ClaimName { resource, placement: region.clone(), after: u64::MAX, pattern };
+        let applied = member.global.submit(Command::Claim(claim)).await?;
+        if let Err(Refusal::ClaimConflict(other)) = applied.outcome {
+            let (other, placement) = (other.resource.template_name(), &other.placement);
+            tracing::warn!(template, other, %placement, "a template overlaps a newer name");
+        }
+    }
+    Ok(())
 }
 
 /// Makes every later creation in the region renew its reservation. The backup lacks the fences that

@@ -75,18 +75,37 @@ async fn remove_old_nodes(cluster: &Cluster, next_steps: &str) {
     assert!(removed.any(|line| line.contains("newer")), "the log lists the region's names");
 }
 
+async fn define_resources(cluster: &Cluster) {
+    let file = cluster.test_dir().file("tenants.yaml", TENANTS_YAML);
+    assert_success(&cli(cluster, BYSTANDER, &format!("resource apply {}", file.display())).await);
+    for name in ["busy", "paused", "moved", "deleted"] {
+        create(cluster, &format!("resources/{name}"), EU, None).await;
+    }
+    create(cluster, "templates/changed", EU, Some("old:*")).await;
+    for name in ["freed", "taken"] {
+        create(cluster, &format!("templates/{name}"), EU, Some(&format!("{name}:*"))).await;
+    }
+    cluster.at(BYSTANDER).granted("freed:old", json!({"ttl_ms": 600_000})).await;
+    assert_success(&cli(cluster, BYSTANDER, "resource pause paused").await);
+}
+
+async fn assert_old_nodes_exit(cluster: &mut Cluster) {
+    // These two are a majority of the old group.
+    for id in [1, 2] {
+        cluster.node_mut(id).spawn();
+    }
+    for id in [1, 2] {
+        assert_eq!(cluster.node_mut(id).wait_for_exit().await.code(), Some(78));
+        assert!(cluster.node(id).log().contains("was restored without it"));
+    }
+}
+
 #[tokio::test]
 async fn a_region_returns_from_an_old_backup() {
     let _machine = MachineLock::shared();
     let mut cluster = local_regions(&[(EU, 3), (US, 1), (AP, 1)]).await;
     let client = cluster.at(BYSTANDER).clone();
-    let file = cluster.test_dir().file("tenants.yaml", TENANTS_YAML);
-    assert_success(&cli(&cluster, BYSTANDER, &format!("resource apply {}", file.display())).await);
-    for name in ["busy", "paused", "moved", "deleted"] {
-        create(&cluster, &format!("resources/{name}"), EU, None).await;
-    }
-    create(&cluster, "templates/changed", EU, Some("old:*")).await;
-    assert_success(&cli(&cluster, BYSTANDER, "resource pause paused").await);
+    define_resources(&cluster).await;
     let held = client.granted("busy", json!({"ttl_ms": 600_000})).await.id();
     request(&client, "eu").await.is(200);
     let waiter = client.waiting("busy", json!({})).await.id();
@@ -119,19 +138,27 @@ async fn a_region_returns_from_an_old_backup() {
     assert_failure(&cluster.cli(&add).await, 1, &["has nodes already ([1, 2, 3])"]);
     cluster.at(NEW).acquire("moved", json!({})).await.is(503);
     remove_old_nodes(&cluster, &next_steps).await;
-    create(&cluster, "resources/moved", US, None).await;
+    for name in ["moved", "freed:new", "taken:new"] {
+        create(&cluster, &format!("resources/{name}"), US, None).await;
+    }
+    client.delete("/v1/resources/freed:new").await.is(204);
+    let pool = client.post("/v1/acquire", json!({"any_of": ["moved", "busy"]})).await;
+    pool.problem(422, "placement-mismatch");
     client.granted("moved", json!({"ttl_ms": 600_000})).await;
 
     cluster.node_mut(1).start().await;
     assert_failure(&cluster.cli(&add).await, 1, &["old nodes [1]", "still respond"]);
     cluster.node_mut(1).kill().await;
     let result = assert_success(&cluster.cli(&add).await);
-    assert!(result.contains("recreated elsewhere: template changed, deleted, moved\n"), "{result}");
+    let dropped = "recreated elsewhere: template changed, template taken, deleted, moved\n";
+    assert!(result.contains(dropped), "{result}");
     assert!(result.contains("newer than the backup: newer\n"), "{result}");
 
     let restored = cluster.at(NEW).clone();
-    restored.acquire("moved", json!({"wait_ms": 0})).await.is(429);
-    for name in ["deleted", "newer", "old:a"] {
+    for name in ["moved", "freed:old"] {
+        restored.acquire(name, json!({"wait_ms": 0})).await.is(429);
+    }
+    for name in ["deleted", "newer", "old:a", "taken:a"] {
         restored.acquire(name, json!({})).await.is(404);
     }
     create(&cluster, "resources/newer", EU, None).await;
@@ -144,14 +171,7 @@ async fn a_region_returns_from_an_old_backup() {
     usage.warns(&[&format!("region {EU} was restored from a backup of 20")]);
     assert_eq!(usage.body["items"][0]["leases"], 2, "the request after the backup is lost");
 
-    // These two are a majority of the old group.
-    for id in [1, 2] {
-        cluster.node_mut(id).spawn();
-    }
-    for id in [1, 2] {
-        assert_eq!(cluster.node_mut(id).wait_for_exit().await.code(), Some(78));
-        assert!(cluster.node(id).log().contains("was restored without it"));
-    }
+    assert_old_nodes_exit(&mut cluster).await;
     cluster.assert_converged_in(GLOBAL, &[BYSTANDER, 5, NEW]).await;
 }
 
