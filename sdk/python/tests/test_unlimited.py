@@ -3,8 +3,10 @@
 import asyncio
 import contextlib
 import gc
+import inspect
 import re
 import warnings
+from unittest import mock
 
 import httpx
 import pytest
@@ -140,3 +142,12 @@ def test_an_acquire_that_is_rightly_skipped_does_not_warn(run, client, make):
     assert caught == []
     with pytest.warns(RuntimeWarning, match="never entered"):
         client.acquire("r")
+
+
+@pytest.mark.parametrize("kind", [ratequeue.Acquire, ratequeue.aio.Acquire])
+def test_open_can_be_mocked_like_any_method(kind):
+    double = mock.create_autospec(kind, instance=True)
+    opened = double.open()
+    assert inspect.iscoroutine(opened) == (kind is ratequeue.aio.Acquire)
+    opened.close()
+    double.open.assert_called_once_with()

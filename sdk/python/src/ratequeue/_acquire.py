@@ -6,7 +6,7 @@ import functools
 import itertools
 import warnings
 from collections.abc import Mapping
-from typing import Any, Callable, Generic, Optional, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar
 
 from . import _limited
 from ._core import wire
@@ -24,7 +24,6 @@ from .errors import ConfigurationError, RateQueueError
 
 R = TypeVar("R")
 L = TypeVar("L")
-F = TypeVar("F", bound=Callable[..., Any])
 
 _NEVER_ENTERED = (
     "the result of acquire() or try_acquire() was never entered, so nothing was limited: "
@@ -74,6 +73,14 @@ class BaseAcquire(Generic[R, L]):
         self._failure_before = _last_failure[0]
         self._is_unused = True
 
+    if not TYPE_CHECKING:  # Type checkers would accept any attribute.
+
+        def __getattribute__(self, name: str) -> Any:
+            # The lookup counts as a use, because a task that is cancelled early never runs the method's body.
+            if name == "open":
+                self._is_unused = False
+            return object.__getattribute__(self, name)
+
     def __del__(self) -> None:
         # After a failure of another acquire, as in an ExitStack, the program is right to skip this one.
         if self._is_unused and self._failure_before is _last_failure[0]:
@@ -107,21 +114,6 @@ class BaseAcquire(Generic[R, L]):
         if lease is not None:
             _limited.leave(lease, self._outer_lease)
         return lease
-
-
-class _CountsAsUse:
-    def __init__(self, method: Any) -> None:
-        self._method = method
-
-    def __get__(self, acquire: Optional[BaseAcquire[Any, Any]], owner: Optional[type] = None) -> Any:
-        if acquire is not None:
-            acquire._is_unused = False
-        return self._method.__get__(acquire, owner)
-
-
-def counts_as_use(method: F) -> F:
-    """Marks an acquire as used when a method is looked up. A task that is cancelled early never runs the method's body."""
-    return cast(F, functools.update_wrapper(cast(Any, _CountsAsUse(method)), method))
 
 
 def note_failure() -> None:

@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import Optional, TypeVar
 
 from .. import otel
-from .._acquire import BaseAcquire, counts_as_use, note_failure, start_attempt
+from .._acquire import BaseAcquire, note_failure, start_attempt
 from .._core import retry
 from .._core.durations import Duration
 from .._core.feedback import Ending
@@ -69,7 +69,6 @@ class Acquire(BaseAcquire[AsyncRunners, L]):
     An object that is dropped without either has limited nothing, and emits a ``RuntimeWarning``.
     """
 
-    @counts_as_use
     async def open(self) -> L:
         """Acquires a lease that is held, and renewed in the background, until :meth:`Lease.release`.
 
