@@ -75,6 +75,23 @@ def test_it_waits_for_a_release_that_is_being_retried(fields, client, make, gate
         assert (ratequeue.flush(60), client.stats(name)["held"]) == (True, 0)
 
 
+def test_it_waits_for_the_lease_of_a_failed_acquire(client, make, gate):
+    name = make(**PRICED)
+    gate.proceed.set()
+
+    async def run():
+        async with ratequeue.aio.AsyncClient(gate.url, retry_timeout=0.2) as distant:
+            gate.loses = lambda seen: seen.action.startswith("acquire")
+            with pytest.raises(ratequeue.Unavailable):
+                await distant.acquire(name, {"input": 1}).open()
+            # First the cleanup has not started, and then it has failed and is deferred.
+            assert [await ratequeue.aio.flush(seconds) for seconds in (0, 1, 0)] == [False] * 3
+            gate.loses = lambda _: False
+            assert (await ratequeue.aio.flush(60), client.stats(name)["held"]) == (True, 0)
+
+    asyncio.run(run())
+
+
 def test_later_releases_do_not_prolong_it(client, make, gate):
     first, second = (client.acquire(make()).open() for _ in range(2))
 

@@ -445,7 +445,10 @@ export class Acquisition {
     this.#split?.granted?.abandon();
     if (this.#split || (this.#lease === undefined && !this.#uncertain)) return;
     this.#call.failsFast = false;
-    if (!(this.#isNodeOverloaded && this.#defer())) this.cluster.background(this.#release());
+    if (this.#isNodeOverloaded && this.#defer()) return;
+    const { abandoning } = this.releases;
+    abandoning.add(this);
+    this.cluster.background(this.#release().finally(() => abandoning.delete(this)));
   }
 
   /** Defers a cleanup by key, unless the caller chose the key, which may be in use again by its turn. */

@@ -62,6 +62,10 @@ export class DeferredCleanups {
 
   constructor(private readonly cluster: Cluster) {}
 
+  get pending(): ReadonlySet<object> {
+    return this.#all;
+  }
+
   /** Queues a cleanup. Returns false if the queue is full, or if no task can outlive its request. */
   add(cleanup: Cleanup): boolean {
     if (IS_WORKERD || this.#all.size >= DEFERRED_MAX) return false;

@@ -59,6 +59,8 @@ export class Releases {
   readonly deferred: DeferredCleanups;
   /** The leases whose release is about to start, and the releases during their first attempts. */
   readonly unfinished = new Set<{ readonly isDone: boolean }>();
+  /** The failed or aborted acquires during the first attempts to find and release their leases. */
+  readonly abandoning = new Set<object>();
   readonly #senders = new Map<string, Sender>();
   #pending = 0;
 
@@ -123,16 +125,22 @@ export class Releases {
   /** Waits for the releases that are pending now. Later ones are left out, so that it ends in a busy process too. */
   async flush(timeoutMs: number): Promise<boolean> {
     const until = now() + timeoutMs;
-    let pending = [...this.unfinished, ...this.retries.queued];
-    for (;;) {
-      pending = pending.filter((release) => !release.isDone);
-      if (pending.length === 0) return true;
-      if (now() >= until) break;
-      // The timer also keeps the process alive for the retries.
-      await sleep(FLUSH_POLL_MS);
+    // In this order, because a cleanup may be deferred, and then leaves a release.
+    const stages = [
+      () => whileIn(this.abandoning),
+      () => whileIn(this.deferred.pending),
+      () => [...this.unfinished, ...this.retries.queued].map((release) => () => !release.isDone),
+    ];
+    for (const stage of stages) {
+      for (const isPending of stage()) {
+        // The timer also keeps the process alive for the retries.
+        while (isPending() && now() < until) await sleep(FLUSH_POLL_MS);
+        if (!isPending()) continue;
+        this.cluster.warn(`flush: releases are still pending after ${timeoutMs} ms.`);
+        return false;
+      }
     }
-    this.cluster.warn(`flush: releases are still pending after ${timeoutMs} ms.`);
-    return false;
+    return true;
   }
 
   #enqueue(view: LeaseView, item: object): Promise<unknown> {
@@ -192,4 +200,9 @@ function interval(sender: Sender): Promise<void> {
       resolve();
     };
   });
+}
+
+/** Returns, for each present item of a set, a test of whether it is still there. */
+function whileIn(items: ReadonlySet<object>): (() => boolean)[] {
+  return [...items].map((item) => () => items.has(item));
 }

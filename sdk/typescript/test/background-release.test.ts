@@ -143,3 +143,24 @@ test("flush waits for a release that is being retried", async (t) => {
   isDown = false;
   assert.deepEqual([await flushed, await held()], [true, 0]);
 });
+
+test("flush waits for the lease of an aborted acquire", async (t) => {
+  const { held } = await distant(t, "aborted");
+  const abort = new AbortController();
+  const slow = await gateway(t, url, (path) => path.includes("acquire") && sleep(200, abort.abort()));
+  const { rq } = connect(t, slow);
+  await assert.rejects(rq.acquire("aborted", { load, signal: abort.signal }));
+  assert.equal(await rq.flush({ timeoutMs: 0 }), false);
+  assert.deepEqual([await rq.flush({ timeoutMs: "1m" }), await held()], [true, 0]);
+});
+
+test("flush waits for the deferred cleanup of a failed acquire", async (t) => {
+  const { held } = await distant(t, "failed");
+  let isDown = true;
+  const flaky = await gateway(t, url, () => assert.ok(!isDown));
+  const { rq } = connect(t, flaky, { retryTimeoutMs: 200 });
+  await assert.rejects(rq.acquire("failed", { load }));
+  assert.deepEqual([await rq.flush({ timeoutMs: 1000 }), await rq.flush({ timeoutMs: 0 })], [false, false]);
+  isDown = false;
+  assert.deepEqual([await rq.flush({ timeoutMs: "1m" }), await held()], [true, 0]);
+});

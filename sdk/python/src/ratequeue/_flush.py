@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Iterator
 
 from ._core.durations import Duration
+from ._core.flows import Core
 from ._core.log import log
 from ._core.outbox import OUTBOX
 from ._core.wire import milliseconds
@@ -19,32 +21,62 @@ TAKE_OVER_AFTER = 1.0
 """Seconds after which the outbox also sends a release, because its event loop may be stopped, or blocked by the flush."""
 
 
+class _Cleanups:
+    """The failed or cancelled acquires of one client, whose leases are not known yet."""
+
+    def __init__(self, core: Core) -> None:
+        self._core, self._began_by = core, core.clock()
+        while True:
+            with contextlib.suppress(RuntimeError):  # Another thread has added one.
+                self._attempts = list(core.abandoning)
+                return
+
+    def is_pending(self) -> bool:
+        if self._attempts:
+            self._attempts = [each for each in self._attempts if each in self._core.abandoning]
+            # Those that have left may have been deferred.
+            self._began_by = self._core.clock()
+        return bool(self._attempts) or self._core.deferred.has_pending(self._began_by)
+
+
 class Flush:
     """The releases that were pending when a flush began. Later ones are left out, so that it ends in a busy process too."""
 
     def __init__(self, timeout: Duration) -> None:
         self._timeout = milliseconds("timeout", timeout, 0) / 1000
-        for owner in [owner for runner in all_runners() for owner in runner.cleanups.copy()]:
+        runners = all_runners()
+        for owner in [owner for runner in runners for owner in runner.cleanups.copy()]:
             # release_soon() has only scheduled the release.
             if isinstance(owner, LeaseState) and owner.released:
                 owner.end()
-        # In this order, because a release moves from the first to the second.
-        self.pending = [*OUTBOX.unbilled.copy(), *OUTBOX.entries.copy()]
+        self._cleanups = [_Cleanups(core) for core in {runner.core for runner in runners}]
+        self._releases: set[str] = set()
+
+    @property
+    def is_done(self) -> bool:
+        return not (self._cleanups or self._releases)
 
     def pauses(self) -> Iterator[float]:
         """Yields seconds to sleep, until no release is pending or the time is up."""
-        began, has_taken_over = time.monotonic(), False
+        began, has_taken_over, is_first = time.monotonic(), False, True
         while True:
-            self.pending = list(filter(OUTBOX.is_pending, self.pending))
-            if not self.pending:
+            left = [each for each in self._cleanups if each.is_pending()]
+            # A cleanup that has ended may have left a release.
+            if is_first or len(left) < len(self._cleanups):
+                # In this order, because a release moves from the first to the second.
+                self._releases.update(OUTBOX.unbilled.copy(), OUTBOX.entries.copy())
+            self._cleanups, is_first = left, False
+            self._releases = set(filter(OUTBOX.is_pending, self._releases))
+            if self.is_done:
                 return
             elapsed = time.monotonic() - began
             if elapsed >= self._timeout:
-                log.warning("flush: %d releases are still pending after %g s", len(set(self.pending)), self._timeout)
+                what = f"{len(self._releases)} releases" if self._releases else "the cleanups of failed acquires"
+                log.warning("flush: %s are still pending after %g s", what, self._timeout)
                 return
             if elapsed >= TAKE_OVER_AFTER and not has_taken_over:
                 has_taken_over = True
-                for lease_id in self.pending:
+                for lease_id in self._releases:
                     OUTBOX.take_over(lease_id)
             yield POLL
 
@@ -61,4 +93,4 @@ def flush(timeout: Duration = TIMEOUT) -> bool:
     waiting = Flush(timeout)
     for seconds in waiting.pauses():
         time.sleep(seconds)
-    return not waiting.pending
+    return waiting.is_done

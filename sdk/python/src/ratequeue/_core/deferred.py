@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import threading
 from collections import Counter, deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, MutableSequence, Sequence
 from itertools import chain, islice
 from typing import Callable, NamedTuple
 
@@ -86,9 +86,17 @@ class DeferredCleanups:
                 return count
             return min(count * SUBJECT_FLOWS_HURRIED, FLOWS_MAX_HURRIED - len(self._turns))
 
+    def has_pending(self, began_by: float) -> bool:
+        """Returns True if a cleanup that began by some time is waiting or in flight."""
+        with self._lock:
+            return any(entry.since <= began_by for part in self._parts() for entry in part)
+
+    def _parts(self) -> list[MutableSequence[_Entry]]:
+        return [*(batch for _, batch in self._turns.values()), *self._queues.values()]
+
     def give_up(self, reason: str) -> None:
         with self._lock:
-            parts = [*(batch for _, batch in self._turns.values()), *self._queues.values()]
+            parts = self._parts()
             lost = [entry.request for part in parts for entry in part]
             for part in parts:
                 part.clear()

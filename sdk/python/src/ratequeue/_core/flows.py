@@ -6,6 +6,7 @@ import functools
 import logging
 import random
 import threading
+import weakref
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Callable, Optional, TypeVar
@@ -142,6 +143,8 @@ class Core:
         self.nodes = Nodes(settings.urls)
         self.clock = clock
         self.deferred = DeferredCleanups(clock, settings.retry_timeout)
+        self.abandoning: weakref.WeakSet[Attempt] = weakref.WeakSet()
+        """The failed acquires whose cleanup is neither deferred nor in the outbox yet."""
         self.known = LimitsCache(clock)
         self.placements = Placements()
         self._stats = LimitsCache(clock)
@@ -166,6 +169,7 @@ class Core:
         self._stats.after_fork()
         self.nodes = Nodes(self.settings.urls)
         self.deferred = DeferredCleanups(self.clock, self.settings.retry_timeout)
+        self.abandoning = weakref.WeakSet()
 
     def send(
         self,
@@ -535,8 +539,17 @@ class Core:
         """
         request = attempt.part or request
         if (lease_id := attempt.lease_id) is None:
-            return self._abandon_by_key(request, attempt, budget)
-        return self._release_abandoned(self._unused_release(request, lease_id, attempt.was_extended), attempt, budget)
+            return self._while_abandoning(attempt, self._abandon_by_key(request, attempt, budget))
+        release = self._unused_release(request, lease_id, attempt.was_extended)
+        self.abandoning.discard(attempt)
+        return self._release_abandoned(release, attempt, budget)
+
+    def _while_abandoning(self, attempt: Attempt, flow: Flow[None]) -> Flow[None]:
+        self.abandoning.add(attempt)
+        try:
+            yield from flow
+        finally:
+            self.abandoning.discard(attempt)
 
     def _unused_release(self, request: AcquireRequest, lease_id: str, was_extended: bool) -> Release:
         lease = LeaseView(lease_id, request.name, "waiting", 0, {}, 0.0, 0.0, 0, 0.0)
@@ -643,7 +656,8 @@ class Core:
         # abandon() would defer this cleanup too, but only after a thread or task had been started for it.
         may_defer = attempt.outcome_unknown and attempt.lease_id is None and self._is_overloaded(request)
         if attempt.needs_cleanup and not (may_defer and (yield from self._defer(request, self.clock()))):
-            yield Background(functools.partial(self.abandon, request, replace(attempt), self.settings.retry_timeout))
+            self.abandoning.add(failed := replace(attempt))
+            yield Background(functools.partial(self.abandon, request, failed, self.settings.retry_timeout))
         attempt.clear()
 
     # Fallback

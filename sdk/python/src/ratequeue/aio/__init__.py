@@ -88,4 +88,4 @@ async def flush(timeout: Duration = _flush.TIMEOUT) -> bool:
     waiting = _flush.Flush(timeout)
     for seconds in waiting.pauses():
         await asyncio.sleep(seconds)
-    return not waiting.pending
+    return waiting.is_done
