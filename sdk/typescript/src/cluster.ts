@@ -36,6 +36,9 @@ const HUNG_MS = 500;
  * 60 s for which the server retains an idempotency key.
  */
 const DELAY_MS = { min: 100, max: 30_000 };
+/** Warnings that are remembered. Further ones keep an interval, because each tenant may have its own. */
+const WARNED_MAX = 1024;
+const WARNING_INTERVAL_MS = 1000;
 
 export const RELEASE_BATCH = "/v1/release:batch";
 
@@ -94,7 +97,8 @@ export class Cluster {
   readonly closed = new Cancellation();
   readonly #transport: Transport;
   readonly #batcher: Batcher;
-  readonly #warned = new Recent<true>();
+  readonly #warned = new Recent<true>(WARNED_MAX);
+  #warnedAt = -Infinity;
   readonly #tasks = new Set<Promise<unknown>>();
 
   constructor(readonly settings: Settings) {
@@ -229,6 +233,8 @@ export class Cluster {
 
   warnOnce(message: string, key = message): void {
     if (this.#warned.has(key)) return;
+    if (this.#warned.size >= WARNED_MAX && now() - this.#warnedAt < WARNING_INTERVAL_MS) return;
+    this.#warnedAt = now();
     this.#warned.set(key, true);
     this.warn(message);
   }

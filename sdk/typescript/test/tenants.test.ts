@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Fetch, Id } from "../src/index.js";
 import { conformance, connect, ONE_SLOT, startNode } from "./harness.js";
 
@@ -104,4 +105,17 @@ test("a subdomain of an installed host is not limited, and warns once", async (t
     assert.equal((await fetch(`https://${host}/v1`)).status, 200);
   const hosts = warnings.map((text) => /requests to (\S+) are not limited/.exec(text)?.[1]);
   assert.deepEqual(hosts, ["eu.api.test", "mtls.api.test"]);
+});
+
+test("a warning about each of many tenants does not flood the log", async (t) => {
+  const { rq, warnings } = connect(t, url);
+  const began = performance.now();
+  const warn = (tenant: number) =>
+    rq.fetch(`many/${tenant}/{model}`, { fetch: ok })(API, { method: "POST", body: "{}" });
+  for (let tenant = 0; tenant < 2000; tenant++) await warn(tenant);
+  const logged = warnings.length;
+  assert.ok(logged >= 1024 && logged <= 1025 + (performance.now() - began) / 1000, `${logged} warnings`);
+  await sleep(1100);
+  await warn(2000);
+  assert.equal(warnings.length, logged + 1);
 });
