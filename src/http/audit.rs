@@ -22,6 +22,9 @@ const PATH_LEN_MAX: usize = 300;
 const QUERY_LEN_MAX: usize = 1_500;
 /// Bytes of values that are logged: enough for the limits and prices of any resource.
 const VALUES_BYTES_MAX: usize = 8 * 1024;
+/// The omitted fields that are named, and the characters of each name: enough for any valid body.
+const OMITTED_MAX: usize = 16;
+const FIELD_LEN_MAX: usize = 32;
 
 /// A response extension with the id of the object that the request created.
 #[derive(Debug, Clone)]
@@ -96,6 +99,10 @@ impl AuditRecord {
     /// Records the body of an authorized request. The largest fields of a large body are omitted, so
     /// that a long list of lanes cannot hide a cap.
     pub fn set_values(&mut self, text: &[u8]) {
+        // Such a body is ignored without validation, so it could be any text.
+        if self.method == Method::DELETE.as_str() {
+            return;
+        }
         let parsed = serde_json::from_slice(text).ok().or_else(|| body::tree(text, &[]).ok());
         let Some(Value::Object(fields)) = parsed else { return };
         let is_ignored =
@@ -109,8 +116,8 @@ impl AuditRecord {
             total += bytes;
             if total <= VALUES_BYTES_MAX {
                 self.values.insert(name, value);
-            } else {
-                self.omitted.push(name);
+            } else if self.omitted.len() < OMITTED_MAX {
+                self.omitted.push(name.chars().take(FIELD_LEN_MAX).collect());
             }
         }
     }

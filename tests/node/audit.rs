@@ -1,5 +1,6 @@
 //! The audit log names who set which values.
 
+use reqwest::Method;
 use serde_json::{Map, Value, json};
 
 use super::secrets::start_with_admin_key;
@@ -60,6 +61,10 @@ async fn a_record_has_the_name_of_the_key_and_the_values_that_were_set() {
         let rejected = record(path, status).await;
         assert_eq!([&rejected["key_name"], &rejected["values"]], [&new_key["name"], &Value::Null]);
     }
+    let revoke = format!("/v1/keys/{}", id.trim_start_matches("rq_"));
+    admin.request(Method::DELETE, &revoke, &[], Some(json!({"password": "hunter2"}))).await.is(204);
+    assert_eq!(record(&revoke, 204).await["values"], Value::Null);
+
     let log = start.stderr();
     assert!(!log.contains(secret) && !log.contains(['\u{202e}', '\u{2028}']), "{log}");
 }
