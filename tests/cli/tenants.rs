@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{assert_exit, assert_stderr, cli, run_with_stdin};
-use crate::harness::Node;
+use crate::harness::{InProcessNode, Node, concurrency};
 
 /// Starts a node on which each tenant may spend 100 a month.
 async fn with_tenants() -> Node {
@@ -138,4 +138,14 @@ async fn a_check_fails_for_a_change_or_for_an_override_that_no_file_defines() {
     assert_stderr(&apply("--check", 100).await, 1, &[named, "would change: 0", "defines: 1"]);
     assert_eq!(client.get("/v1/templates/tenants").await.u64("version"), 1);
     assert!(client.get("/v1/resources/tenant:acme").await.is(200).body["template"].is_null());
+}
+
+#[tokio::test]
+async fn delete_says_so_if_its_key_cannot_tell_what_was_lost() {
+    let node = InProcessNode::with_keys().await;
+    node.client.create("r", concurrency(1)).await;
+    let scopes = json!([{"action": "resources", "resources": ["r"]}]);
+    let key = node.client.post("/v1/keys", json!({"name": "writer", "scopes": scopes})).await;
+    let line = format!("resource delete r --api-key {}", key.str("key"));
+    assert_stderr(&cli(&node.client, &line).await, 0, &["r could not be read"]);
 }

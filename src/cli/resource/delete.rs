@@ -53,14 +53,17 @@ impl Delete {
 }
 
 async fn delete(client: &Client, name: &str, impact: &Impact) -> Result<(), ClientError> {
-    let old: Option<ResourceDetail> = match client.resource_as(name).await {
+    let (old, is_unread): (Option<ResourceDetail>, _) = match client.resource_as(name).await {
         // The key may delete the resource without being allowed to read it.
-        Err(ClientError::Problem(_)) => None,
-        read => read?,
+        Err(ClientError::Problem(_)) => (None, true),
+        read => (read?, false),
     };
     let before = if old.is_some() { client.usage(name, None).await.ok() } else { None };
     client.delete_resource(name).await?;
     print(&format!("{name}: deleted\n"));
+    if is_unread {
+        note(&format!("{name} could not be read. Unless it was an override, its usage is gone"));
+    }
     let Some(old) = old else { return Ok(()) };
     impact.deleted(name, &old);
 

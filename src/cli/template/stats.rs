@@ -19,7 +19,7 @@ const TITLES: [&str; 7] =
 ///
 /// Examines every instance and override, also idle ones, and prints the fullest limit of each. Those
 /// that are nearly exhausted come first: they have used 80 % of a limit whose window is a day or
-/// longer. The result can be up to 10 s old.
+/// longer. The CAPACITY of an adaptive limit is its current pace. The result can be up to 10 s old.
 #[derive(Debug, Args)]
 pub struct Stats {
     /// Template name
