@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
 
 from launcher import GLOBAL, Client, Command, Failed, LocalCluster, end_on_signals, eventually
-from ledger import RESERVED, Worker
+from spending import RESERVED, Worker
 
 OLD, NEW = (1, 2, 3), (10, 11, 12)
 OTHERS = {"us": (4, 5, 6), "ap": (7, 8, 9)}
