@@ -2,9 +2,10 @@
 
 import type { PoolOptions } from "./acquire.js";
 import { PROVIDERS } from "./data.generated.js";
-import { Blocked, LoadTooLarge, NotFound } from "./errors.js";
+import { Blocked, LoadTooLarge, NotFound, Rejected } from "./errors.js";
 import { Health } from "./health.js";
 import { acquire, type Context, exchangeOf, type Granted, type Reject, type Route } from "./job.js";
+import { PLACEMENT_DOWN } from "./split.js";
 import { now } from "./time.js";
 import type { AcquireOptions } from "./types.js";
 import { checkDuration } from "./validate.js";
@@ -146,6 +147,7 @@ async function choose(context: Context, { choices, options, mayProbe }: PoolJob,
   for (const each of choices) each.isProbe = mayProbe && each.health.claimProbe(now());
   const isAnyUp = choices.some(({ health }) => !health.isDown);
   const preferred = choices.filter(({ health, isProbe }) => !isAnyUp || isProbe || !health.isDown);
+  const began = now();
   let winner: Choice | undefined;
   try {
     const granted = await acquireUp(context, preferred, options);
@@ -154,7 +156,12 @@ async function choose(context: Context, { choices, options, mayProbe }: PoolJob,
   } catch (error) {
     const others = choices.filter((each) => !preferred.includes(each));
     if (!lastResort || others.length === 0 || !isNotGranted(error)) throw error;
-    return await acquireNamed(context, others, { ...options, timeoutMs: 0 }).catch((second) => {
+    // The request has not had its wait if the regions of the others are unreachable.
+    let timeoutMs = error instanceof Rejected && error.code === PLACEMENT_DOWN ? options.timeoutMs : 0;
+    if (timeoutMs && timeoutMs !== Infinity) {
+      timeoutMs = Math.max(checkDuration("timeoutMs", timeoutMs, 0) - (now() - began), 0);
+    }
+    return await acquireNamed(context, others, { ...options, timeoutMs }).catch((second) => {
       throw isNotGranted(second) ? error : second;
     });
   } finally {

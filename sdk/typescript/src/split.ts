@@ -29,6 +29,8 @@ const REJECTION_FRESH_MS = 1000;
 const MOVE_AFTER_MS = 3000;
 const MOVES_MAX = 5;
 const RESPLITS_MAX = 32;
+/** The code of a rejection because only members that the call has left out are reachable. */
+export const PLACEMENT_DOWN = "placement-down";
 const LIMIT_CODES = ["limit-exceeded", "paused"];
 
 /** Runs after each response that has a queue position. Its error ends the acquire. */
@@ -112,7 +114,7 @@ export class SplitAcquisition<G extends { view: LeaseView }> {
         .some(({ placement }) => !own.includes(placement) && placements.isUp(placement))
     ) {
       const message = `${resources.join(", ")}: the placement ${own.join(", ")} is unavailable.`;
-      throw new Rejected(message, { retryAfterMs: PROBE_MS });
+      throw new Rejected(message, { code: PLACEMENT_DOWN, retryAfterMs: PROBE_MS });
     }
 
     const isOverloaded = nodes.overload.applies(nodes.first(`resource ${resources[0]}`));

@@ -238,6 +238,24 @@ describe("a pool with two placements", { concurrency: true }, () => {
     });
   });
 
+  test("deployments wait for a failing one if the other is unreachable", async (t) => {
+    const scenario = await new Scenario().start(t, true);
+    const script = [{ status: 500 }, { status: 500 }];
+    const [near, far] = [await account("near-down", { script }), await account("far-cut")];
+    const send = scenario.rq.fetch({
+      [`${scenario.prefix}a1`]: { baseURL: `${near.url}/v1` },
+      [`${scenario.prefix}b1`]: { baseURL: `${far.url}/v1` },
+    });
+    const chat = async () => (await send(`${near.url}/v1/chat/completions`, CHAT)).text();
+    await chat();
+    await chat();
+    await scenario.admin.resources.pause(`${scenario.prefix}a1`, { forMs: 2500 });
+    await scenario.play({ cut: "global" });
+    await chat();
+    assert.deepEqual([(await near.counts()).requests, (await far.counts()).requests], [3, 2]);
+    await scenario.play({ cut: "" });
+  });
+
   test("deployments do not fail over into the outage mode", async (t) => {
     const scenario = await new Scenario().start(t, true);
     await scenario.play({ cut: "global" });

@@ -7,7 +7,9 @@ import random
 from collections.abc import Mapping, Sequence
 from typing import Any, Optional
 
+from .._core.durations import seconds
 from .._core.effects import Flow, Sleep
+from .._core.split import PLACEMENT_DOWN
 from .._wrap import context, sdk_errors
 from .._wrap.deployments import Candidate, Deployments, preferred
 from .._wrap.policy import Attempt
@@ -131,15 +133,19 @@ async def _acquire(
     last_resort: bool,
 ) -> tuple[Candidate, Lease]:
     """Acquires a deployment that is up. As a ``last_resort``, when none of those grants, takes a free one that is down."""
-    chosen, winner = preferred(untried, client._core.clock()), None
+    began = client._core.clock()
+    chosen, winner = preferred(untried, began), None
     try:
         winner, lease = await _acquire_up(client, chosen, pool, settings)
     except _NOT_GRANTED as error:
         others = [each for each in untried if each not in chosen]
         if not (others and last_resort):
             raise
+        # The request has not had its wait if the regions of the others are unreachable.
+        timeout = settings.get("timeout") if error.code == PLACEMENT_DOWN else 0
+        left = None if timeout is None else max(seconds(timeout) - (client._core.clock() - began), 0)
         try:
-            winner, lease = await _acquire_named(client, others, pool, {**settings, "timeout": 0})
+            winner, lease = await _acquire_named(client, others, pool, {**settings, "timeout": left})
         except _NOT_GRANTED:
             raise error from None
     finally:

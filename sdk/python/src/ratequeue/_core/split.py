@@ -29,6 +29,8 @@ REJECTION_FRESH_FOR = 1.0
 MOVE_AFTER = 3.0
 MOVES_MAX = 5
 RESPLITS_MAX = 2 * wire.POOL_MAX
+PLACEMENT_DOWN = "placement-down"
+"""The code of a rejection because only members that the call has left out are reachable."""
 _LIMIT_CODES = ("limit-exceeded", "paused")
 
 
@@ -101,7 +103,7 @@ class SplitAcquire(Generic[G]):
         others = [part.placement for part in self._placements.split(self._request.whole_pool)]
         if any(self._placements.is_up(placement) for placement in others if placement not in own):
             message = f"{self._request.name}: the placement {', '.join(own)} is unavailable."
-            raise Rejected(message, retry_after=PROBE_INTERVAL)
+            raise Rejected(message, code=PLACEMENT_DOWN, retry_after=PROBE_INTERVAL)
 
         is_overloaded = self._nodes.overload.applies(self._nodes.first(self._request.subject), self._clock())
         parts = self._parts[:1] if is_overloaded else self._parts
