@@ -16,9 +16,10 @@ OUTPUT_KINDS = ("text", "json")
 
 def local_blocks(page: str, node: Node, account: provider.Account, port: int) -> list[readme.Block]:
     """The page's blocks outside sections that start a cluster, with every address replaced by one of this test."""
-    text = PROVIDER_URL.sub(account.url, (ROOT / page).read_text())
+    # The port goes first, because the other addresses are random and could contain its digits.
+    text = PROVIDER_URL.sub(account.url, (ROOT / page).read_text().replace("8787", str(port)))
     text = CLUSTER_SECTION.sub(lambda section: "\n" * section[0].count("\n"), text)
-    text = text.replace("http://127.0.0.1:7600", node.url).replace("8787", str(port))
+    text = text.replace("http://127.0.0.1:7600", node.url)
     blocks = readme.blocks(text)
     for block in blocks:
         # In nginx, a URL may name an upstream that the block defines.
