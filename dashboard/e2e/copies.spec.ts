@@ -62,7 +62,7 @@ test("three regions share a budget: its row, its usage, its rejections and overd
       await expect(page.locator("[data-template]")).toHaveText([/regional copies.*global\s*2$/]);
       await page.getByRole("link", { name: "tenants" }).click();
       await expect(page.locator("[data-instance] .main")).toHaveText(["tenant:acme", "tenant:globex"]);
-      await page.getByRole("link", { name: "tenant:acme" }).click();
+      await page.locator("[data-instance]").getByRole("link", { name: "tenant:acme" }).click();
     });
 
     await test.step("the budget's page adds up the regions", async () => {
