@@ -245,7 +245,8 @@ def test_a_wrapped_pool_waits_for_a_failing_deployment_if_the_other_is_unreachab
     with gateway(ratequeue_node.url) as gate, ratequeue.Client(gate.url, retry_timeout=0.5) as client:
         members = {each.name: SDKS["openai"].make(each.url).with_options(max_retries=0) for each in (near, far)}
         with contextlib.closing(ratequeue.wrap_pool(members, client=client)) as pool:
-            assert chat(pool, False).usage and chat(pool, False).usage
+            assert chat(pool, False).usage
+            assert chat(pool, False).usage
             client.resources.pause(near.name, 2)
             gate.intercept = lambda seen: problem(503, "no-quorum") if far.name in unquote(seen.path) else None
             assert chat(pool, False).usage
