@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import time
 from collections.abc import Iterator
 
@@ -12,7 +11,7 @@ from ._core.log import log
 from ._core.outbox import OUTBOX
 from ._core.wire import milliseconds
 from ._lease import LeaseState
-from ._runtime.runner import all_runners
+from ._runtime.runner import all_runners, snapshot
 
 TIMEOUT = 5.0
 POLL = 0.005
@@ -26,10 +25,7 @@ class _Cleanups:
 
     def __init__(self, core: Core) -> None:
         self._core, self._began_by = core, core.clock()
-        while True:
-            with contextlib.suppress(RuntimeError):  # Another thread has added one.
-                self._attempts = list(core.abandoning)
-                return
+        self._attempts = snapshot(core.abandoning)
 
     def is_pending(self) -> bool:
         if self._attempts:

@@ -14,7 +14,7 @@ import sys
 import threading
 import time
 import weakref
-from typing import Any, Callable, Optional, Protocol
+from typing import Any, Callable, Optional, Protocol, TypeVar
 
 from .._core import descriptors, polls
 from .._core.backlog import Backlog
@@ -161,15 +161,21 @@ def _sweep(reference: weakref.ref[Runner]) -> None:
                 start_timers()
 
 
+T = TypeVar("T")
 _runners: weakref.WeakSet[Runner] = weakref.WeakSet()
 senders_at_exit: list[Callable[[float], None]] = []
 """Functions that send the outbox after the cleanups of all runners, with the deadline of the exit."""
 
 
-def all_runners() -> list[Runner]:
+def snapshot(items: weakref.WeakSet[T]) -> list[T]:
+    """Lists a set to which other threads may add."""
     while True:
         with contextlib.suppress(RuntimeError):  # Another thread has added one.
-            return list(_runners)
+            return list(items)
+
+
+def all_runners() -> list[Runner]:
+    return snapshot(_runners)
 
 
 @atexit.register
