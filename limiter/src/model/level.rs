@@ -14,7 +14,7 @@
 //! | 6 | Monthly usage and estimated spend; calendars that follow a corrected clock; noise that neither pauses nor cuts; following a bucket without numbers; loans from the headroom; reserves that heed `observed`; slot time shared from the first request; `counted_window_ms`; unused and estimated leases; late reports that set the bill; claims of queued grants |
 //! | 7 | A global leader that moves; regional copies of global budgets; deleting usage; a price per request that needs no other price; headers that outweigh rejections |
 //! | 8 | Spare instances for small templates; a record of removed regions |
-//! | 9 | Regional copies that return from a wrong clock |
+//! | 9 | Regional copies that return from a wrong clock; restoring one region |
 
 use serde::{Deserialize, Serialize};
 

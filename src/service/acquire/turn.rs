@@ -19,10 +19,10 @@ use crate::service::router::placement_of;
 /// An acquire is shed when its turn is this much later than its `wait_ms`. The clients give up on an
 /// attempt after 4 s.
 const SHED_AFTER: Duration = Duration::from_millis(3_500);
-/// An acquire of another region goes on without a turn after this long, if it may be the poll of a
+/// An acquire of another region proceeds without a turn after this long, if it may be the poll of a
 /// lease that another node has relayed.
 const RELAY_AFTER: Duration = Duration::from_secs(5);
-/// Any other acquire goes on without a turn after this long, before a gateway closes its connection.
+/// Any other acquire proceeds without a turn after this long, before a gateway closes its connection.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The outcome of a request's wait for its turn.
