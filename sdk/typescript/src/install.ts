@@ -31,7 +31,7 @@ const stack: { depth: number; bottom?: Fetch } = { depth: 0 };
  */
 export function mayReachLayer(send: Fetch, input: Parameters<Fetch>[0]): boolean {
   const next = replaced.get(send) ?? send;
-  return next !== stack.bottom && find(input) !== undefined;
+  return next !== stack.bottom && find(parse(input)) !== undefined;
 }
 
 /** @internal */
@@ -57,7 +57,7 @@ export function install(
       throw new ConfigurationError(`install: ${url} is given twice, in different spellings.`);
     if (typeof resource !== "string")
       throw new ConfigurationError(`install: expected a resource name for ${url}.`);
-    own.set(prefix, { layer: layerOf(resource), host: hostOf(url), warnOnce });
+    own.set(prefix, { layer: layerOf(resource), host: hostOf(new URL(url)), warnOnce });
   }
   replaceFetch();
   for (const [prefix, entry] of own) entries.set(prefix, entry);
@@ -77,9 +77,10 @@ function replaceFetch(): void {
   const inner = globalThis.fetch;
   if (replaced.has(inner)) return;
   const limited: Fetch = (...request) => {
-    const layer = find(request[0]);
+    const url = parse(request[0]);
+    const layer = find(url);
     if (layer) return layer(inner, ...request);
-    warnAboutSubdomain(...request);
+    if (url) warnAboutSubdomain(url, request[1]);
     return inner(...request);
   };
   // Bun's `fetch` has properties, and frameworks mark the one that they have wrapped.
@@ -91,11 +92,21 @@ function replaceFetch(): void {
   if (stack.depth++ === 0) stack.bottom = inner;
 }
 
-/** Returns the layer of the longest prefix of a request's URL. */
-function find(input: Parameters<Fetch>[0]): Layer | undefined {
+/** Returns a request's URL, unless it is invalid or nothing is installed. */
+function parse(input: Parameters<Fetch>[0]): URL | undefined {
   const text = urlOf(input);
-  if (entries.size === 0 || !URL.canParse(text)) return undefined;
-  const url = normalized(new URL(text));
+  if (entries.size === 0) return undefined;
+  try {
+    return new URL(text);
+  } catch {
+    return undefined;
+  }
+}
+
+/** Returns the layer of the longest prefix of a URL. */
+function find(parsed: URL | undefined): Layer | undefined {
+  if (!parsed) return undefined;
+  const url = normalized(parsed);
   let longest = "";
   for (const prefix of entries.keys())
     if (url.startsWith(prefix) && prefix.length > longest.length) longest = prefix;
@@ -103,11 +114,10 @@ function find(input: Parameters<Fetch>[0]): Layer | undefined {
 }
 
 /** An SDK may choose a host such as `eu.api.openai.com` itself. Its quota may be separate, so it stays unlimited. */
-function warnAboutSubdomain(...[input, init]: Parameters<Fetch>): void {
-  const text = urlOf(input);
+function warnAboutSubdomain(url: URL, init: RequestInit | undefined): void {
   // A marked request has passed `rq.fetch`.
-  if (entries.size === 0 || !URL.canParse(text) || marksOf(init ?? {}).length > 0) return;
-  const host = hostOf(text);
+  if (marksOf(init ?? {}).length > 0) return;
+  const host = hostOf(url);
   const installed = [...entries.values()];
   const parent = installed.find((each) => host.endsWith(`.${each.host}`));
   if (!parent || installed.some((each) => each.host === host)) return;
@@ -116,8 +126,8 @@ function warnAboutSubdomain(...[input, init]: Parameters<Fetch>): void {
   );
 }
 
-function hostOf(url: string): string {
-  return new URL(url).hostname.replace(/\.$/, "");
+function hostOf({ hostname }: URL): string {
+  return hostname.replace(/\.$/, "");
 }
 
 /** Returns the origin and the path, in one spelling and with a slash after each segment. */

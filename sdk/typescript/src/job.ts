@@ -111,7 +111,8 @@ function whenRead<T>(
 ): Promise<T> {
   const resources = resourcesOf(routes);
   // A pool across regions does not wait for the reads of the regions that it only overflows into.
-  return cluster.placements.split(resources)[0]?.resources.every((name) => cache.known(name))
+  const first = resources.length === 1 ? resources : cluster.placements.split(resources)[0]?.resources;
+  return first?.every((name) => cache.known(name))
     ? start()
     : estimator.coldStarts.run(resources, signal, start);
 }
