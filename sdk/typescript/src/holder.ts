@@ -45,7 +45,7 @@ export interface Work {
   onRejection(): void;
 }
 
-/** It has no reference to the public `Lease`, so that a dropped `Lease` can be garbage collected. */
+/** After its first sweep it has no reference to the public `Lease`, so a dropped one can be garbage collected. */
 export class Holder implements Owner {
   /** The leases that wait for the next sweep. */
   static readonly #unscheduled = new Set<Holder>();
@@ -66,6 +66,7 @@ export class Holder implements Owner {
   /** Cancels the extension in flight when the lease ends. */
   #extension: Cancellation | undefined;
   #timers: (() => void)[] = [];
+  #onSweep: (() => void) | undefined;
 
   constructor(
     readonly releases: Releases,
@@ -90,6 +91,12 @@ export class Holder implements Owner {
     };
     Holder.#sweepAt = now() + SWEEP.ms;
     after(SWEEP.ms, sweep, true);
+  }
+
+  /** Calls `callback` by the next sweep, unless the lease has been released by then. */
+  unlessShortLived(callback: () => void): void {
+    if (Holder.#unscheduled.has(this)) this.#onSweep = callback;
+    else callback();
   }
 
   get name(): string {
@@ -198,6 +205,8 @@ export class Holder implements Owner {
 
   #stopTimers(): void {
     Holder.#unscheduled.delete(this);
+    this.#onSweep?.();
+    this.#onSweep = undefined;
     for (const cancel of this.#timers.splice(0)) cancel();
   }
 
@@ -233,6 +242,7 @@ export class Holder implements Owner {
     const { releases, validUntil } = this;
     const { view, releaseLocal } = this.grant;
     holders.delete(this);
+    this.#onSweep = undefined;
     this.#stopTimers();
     this.#extension?.abort(new LeaseLost(`The ${this.name} was released.`, { state: "released" }));
 

@@ -11,6 +11,18 @@ const dropped = new FinalizationRegistry<Holder>((holder) => {
   void holder.end();
 });
 
+const READ_SIGNAL = Symbol("readSignal");
+/**
+ * An own property that uses no private field, so that `{ ...lease }` and a `Proxy` have it. All leases
+ * share the getter, because V8 would keep one getter per lease, and its lease, until a full collection.
+ */
+const SIGNAL = {
+  enumerable: true,
+  get(this: { [READ_SIGNAL](): AbortSignal }): AbortSignal {
+    return this[READ_SIGNAL]();
+  },
+};
+
 /** A held lease. It is extended in the background until it is released. */
 export class Lease implements AsyncDisposable {
   readonly id: string;
@@ -43,10 +55,11 @@ export class Lease implements AsyncDisposable {
     this.waitedMs = view.waited_ms ?? 0;
     this.degraded = releaseLocal !== undefined;
     this.fast = view.fast === true;
-    // An own property that does not use `this`, so that `{ ...lease }` and a `Proxy` have it.
-    Object.defineProperty(this, "signal", { enumerable: true, get: () => holder.signal });
+    Object.defineProperty(this, READ_SIGNAL, { value: () => holder.signal });
+    Object.defineProperty(this, "signal", SIGNAL);
     this.#holder = holder;
-    dropped.register(this, holder, this);
+    // A registration is slow, and most leases end before they need one.
+    holder.unlessShortLived(() => dropped.register(this, holder, this));
   }
 
   /**
