@@ -19,39 +19,44 @@ const EVENTS = ["request.created", "request.start", "request.error", "response.f
 const CHANNELS = IS_NODE ? EVENTS.map((event) => channel(`http.client.${event}`)) : [];
 const IS_LOGGED = IS_NODE && debuglog("http").enabled;
 
-/** Returns a test of whether a function's source matches. It retains the result for the last function. */
-function sourceHas(pattern: RegExp): (candidate: unknown) => boolean {
-  let last: unknown;
-  let matches = false;
-  return (candidate) => {
-    if (candidate === last) return matches;
-    last = candidate;
-    matches = typeof candidate === "function" && pattern.test(Function.prototype.toString.call(candidate));
-    return matches;
-  };
-}
-
-const isOriginal = {
-  http: sourceHas(/^function request\(url, options, cb\) {\s*return new ClientRequest\(url, options, cb\)/),
-  https: sourceHas(/\bReflectConstruct\(ClientRequest\b/),
-  addRequest: sourceHas(/\bsetRequestSocket\(/),
-  onSocket: sourceHas(/\bonSocketNT\b/),
-  setHeader: sourceHas(/\bkOutHeaders\b/),
-  end: sourceHas(/\bkCorked\b/),
+const SOURCES = {
+  http: /^function request\(url, options, cb\) {\s*return new ClientRequest\(url, options, cb\)/,
+  https: /\bReflectConstruct\(ClientRequest\b/,
+  addRequest: /\bsetRequestSocket\(/,
+  onSocket: /\bonSocketNT\b/,
+  setHeader: /\bkOutHeaders\b/,
+  end: /\bkCorked\b/,
 };
 
+/** The functions whose sources were read last, and the result. */
+let last: Partial<Record<keyof typeof SOURCES, unknown>> = {};
+let areOriginal = false;
+
 /** Returns true if this is Node.js, and nothing would notice a request that bypasses `node:http` and this agent. */
-export function mayBypass(agent: http.Agent): boolean {
+export function mayBypass(agent: http.Agent & { addRequest?: unknown }): boolean {
   if (!IS_NODE || IS_LOGGED) return false;
-  const request = http.ClientRequest.prototype;
-  return (
-    isOriginal.http(http.request) &&
-    isOriginal.https(https.request) &&
-    isOriginal.addRequest(Reflect.get(agent, "addRequest")) &&
-    isOriginal.onSocket(request.onSocket) &&
-    isOriginal.setHeader(request.setHeader) &&
-    isOriginal.end(request.end) &&
-    request.emit === EventEmitter.prototype.emit &&
-    !CHANNELS.some((each) => each.hasSubscribers)
-  );
+  // A mock of the whole module may lack its other exports.
+  if (http.request !== last.http && !SOURCES.http.test(sourceOf(http.request))) return false;
+  const { addRequest } = agent;
+  const { onSocket, setHeader, end, emit } = http.ClientRequest.prototype;
+  const isUnchanged =
+    http.request === last.http &&
+    https.request === last.https &&
+    addRequest === last.addRequest &&
+    onSocket === last.onSocket &&
+    setHeader === last.setHeader &&
+    end === last.end;
+  if (!isUnchanged) {
+    last = { http: http.request, https: https.request, addRequest, onSocket, setHeader, end };
+    areOriginal = Object.entries(SOURCES).every(([name, source]) =>
+      source.test(sourceOf(Reflect.get(last, name))),
+    );
+  }
+  for (const each of CHANNELS) if (each.hasSubscribers) return false;
+  return areOriginal && emit === EventEmitter.prototype.emit;
+}
+
+/** A wrapper may have a `toString` that returns the source of the original. */
+function sourceOf(value: unknown): string {
+  return typeof value === "function" ? Function.prototype.toString.call(value) : "";
 }

@@ -1,12 +1,14 @@
 /**
  * The usual form of an HTTP/1.1 request and of a response's head.
  *
- * Both functions return undefined for anything else, which is left to `node:http`. So neither decides
- * what is invalid, and the parser needs no state.
+ * The formatter and the parser return undefined for anything else, which is left to `node:http`. So
+ * neither decides what is invalid, and the parser needs no state.
  */
 
-import type { Buffer } from "node:buffer";
+import { Buffer } from "node:buffer";
+import { VERSION } from "./data.generated.js";
 
+const USER_AGENT = `ratequeue-typescript/${VERSION}`;
 const HEAD_BYTES_MAX = 8 << 10;
 /** A final status that has a body, and fields of printable ASCII. */
 const HEAD = /^HTTP\/1\.1 (?!20[45]|304)[2-5]\d\d [ -~]*(?:\r\n[\w-]+: [ -~]*){1,100}$/;
@@ -14,14 +16,15 @@ const HEAD = /^HTTP\/1\.1 (?!20[45]|304)[2-5]\d\d [ -~]*(?:\r\n[\w-]+: [ -~]*){1
 const FIELDS =
   /\n(content-length|connection|keep-alive|ratelimit|ratequeue-leader|proxy-connection|transfer-encoding|upgrade): (.*)/gi;
 const LENGTH = /^\d{1,9}$/;
-const PATH = /^[!-~]+$/;
-const PRINTABLE = /^[ -~]*$/;
+const VISIBLE = /^[!-~]+$/;
 
 export interface Request {
   method: string;
   path: string;
-  /** The names must be valid. */
-  headers: Record<string, string | number>;
+  /** The API key, which the settings have validated. */
+  key: string | undefined;
+  /** The headers besides those of every request. Their names must be valid. */
+  headers: Record<string, string> | undefined;
   body: string;
 }
 
@@ -38,13 +41,29 @@ export interface Head {
   bodyEnd: number;
 }
 
+/** Returns all headers of a request, for `node:http`. */
+export function headersOf({ key, headers, body }: Request): Record<string, string | number> {
+  return {
+    "content-type": "application/json",
+    "content-length": Buffer.byteLength(body),
+    "user-agent": USER_AGENT,
+    ...(key === undefined ? {} : { authorization: `Bearer ${key}` }),
+    ...headers,
+  };
+}
+
 /** Returns the text that `node:http` would send on a kept-alive connection. */
-export function formatRequest({ method, path, headers, body }: Request, host: string): string | undefined {
-  if (!PATH.test(path)) return undefined;
-  let text = `${method} ${path} HTTP/1.1\r\n`;
+export function formatRequest(
+  { method, path, key, headers = {}, body }: Request,
+  host: string,
+): string | undefined {
+  if (!VISIBLE.test(path)) return undefined;
+  let text = `${method} ${path} HTTP/1.1\r\ncontent-type: application/json\r\n`;
+  text += `content-length: ${Buffer.byteLength(body)}\r\nuser-agent: ${USER_AGENT}\r\n`;
+  if (key !== undefined) text += `authorization: Bearer ${key}\r\n`;
   for (const name of Object.keys(headers)) {
-    const value = `${headers[name]}`;
-    if (!PRINTABLE.test(value)) return undefined;
+    const value = headers[name] as string;
+    if (!VISIBLE.test(value)) return undefined;
     text += `${name}: ${value}\r\n`;
   }
   return `${text}Host: ${host}\r\nConnection: keep-alive\r\n\r\n${body}`;

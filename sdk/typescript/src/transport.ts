@@ -10,9 +10,8 @@ import * as https from "node:https";
 import { isIP } from "node:net";
 import { IDLE_MS, RESPONSE_BYTES_MAX } from "./connection.js";
 import { Connections } from "./connections.js";
-import { VERSION } from "./data.generated.js";
 import { mayBypass } from "./hooks.js";
-import { formatRequest, type Head, type Request } from "./http1.js";
+import { formatRequest, type Head, headersOf, type Request } from "./http1.js";
 import { watchLookup } from "./lookup.js";
 import type { Nodes } from "./nodes.js";
 import type { Settings } from "./settings.js";
@@ -23,7 +22,6 @@ import { IS_WORKERD } from "./workerd.js";
 export const LONG_POLLS_MAX = 128;
 /** Sockets per node. Urgent requests and probes have their own pools, so new acquires cannot delay them. */
 const SOCKETS_MAX = { poll: LONG_POLLS_MAX, urgent: 32, other: 32, probe: 32 };
-const USER_AGENT = `ratequeue-typescript/${VERSION}`;
 
 const CONNECT_ERROR = /^(ECONNREFUSED|ConnectionRefused|ENOTFOUND|EAI_AGAIN|EMFILE|EADDRNOTAVAIL)$/;
 const TLS_ERROR = /CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER|wrong version number/;
@@ -263,20 +261,13 @@ export class Transport {
     const key = this.settings.apiKey.value;
     const fields = call.holdMs === undefined ? call.body : { ...call.body, hold_ms: call.holdMs };
     const body = fields === undefined ? "" : JSON.stringify(fields);
-    const headers: Request["headers"] = {
-      "content-type": "application/json",
-      "content-length": Buffer.byteLength(body),
-      "user-agent": USER_AGENT,
-    };
-    if (key !== undefined) headers.authorization = `Bearer ${key}`;
-    Object.assign(headers, call.headers);
-    return { method: call.method, path: prefix + call.path, headers, body };
+    return { method: call.method, path: prefix + call.path, key, headers: call.headers, body };
   }
 
   #start({ client, agent, host, port }: Pool, message: Request, ca: string | undefined): http.ClientRequest {
-    const { method, path, headers, body } = message;
-    const trust = client === https && ca !== undefined ? { ca } : {};
-    const request = client.request({ host, port, path, method, agent, headers, ...trust });
+    const { method, path, body } = message;
+    const options = { host, port, path, method, agent, headers: headersOf(message) };
+    const request = client.request(client === https && ca !== undefined ? { ...options, ca } : options);
     request.end(body);
     return request;
   }

@@ -11,6 +11,7 @@ const require = createRequire(import.meta.url);
 const [library = "", order, file = "", url = ""] = process.argv.slice(2);
 const isCommonJs = !file.startsWith("file:");
 const LEASE = { id: "mock.1", resource: "r", state: "held", expires_in_ms: 60_000 };
+const replyTo = (path: string) => (path.endsWith("/acquire") ? LEASE : { ...LEASE, state: "released" });
 
 interface Hook {
   /** The paths of the requests so far. */
@@ -25,7 +26,7 @@ const LIBRARIES: Record<string, () => Hook> = {
     const paths: string[] = [];
     const handler = http.post(`${url}/*`, ({ request }) => {
       paths.push(new URL(request.url).pathname);
-      return HttpResponse.json(LEASE);
+      return HttpResponse.json(replyTo(request.url));
     });
     const server = setupServer(handler);
     server.listen({ onUnhandledRequest: "error" });
@@ -40,7 +41,7 @@ const LIBRARIES: Record<string, () => Hook> = {
       .post(/./)
       .reply(200, (path) => {
         paths.push(path);
-        return LEASE;
+        return replyTo(path);
       });
     return { paths: () => paths, stop: () => nock.restore() };
   },
