@@ -37,9 +37,6 @@ pub const LOG_READ_STEP_BYTES: usize = 1024 * 1024;
 /// Records per sled batch. A batch is atomic, and stalls sled for 3 to 9 microseconds per record.
 pub const STATE_BATCH_RECORDS_MAX: usize = 256;
 
-/// How often deleted records may reappear while a slot is cleared before it counts as corrupt.
-pub const STATE_REMOVED_AGAIN_MAX: u32 = 100;
-
 /// Delay between sled batches, to keep checkpoints in the background.
 pub const STATE_BATCH_PAUSE: Duration = Duration::from_millis(2);
 

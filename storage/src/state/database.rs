@@ -28,6 +28,8 @@ pub(super) struct Database {
     pub(super) whole: Mutex<BTreeMap<String, u64>>,
     /// A write has failed, so sled must be reopened.
     pub(super) broken: AtomicBool,
+    /// The generations in which sled has failed a write since the last finished one, with the errors.
+    pub(super) failures: Mutex<BTreeMap<u64, String>>,
     /// The database was corrupt when the store was opened.
     pub(super) was_corrupt: AtomicBool,
 }
@@ -81,8 +83,25 @@ impl Current {
 
 impl Database {
     pub(super) fn new(dir: PathBuf, cache_bytes: u64) -> Self {
-        let (current, whole, broken, was_corrupt) = Default::default();
-        Self { dir, cache_bytes, current, whole, broken, was_corrupt }
+        let (current, whole, broken, failures, was_corrupt) = Default::default();
+        Self { dir, cache_bytes, current, whole, broken, failures, was_corrupt }
+    }
+
+    /// Records a failed write, after which sled must be reopened.
+    pub(super) fn record_failure(&self, generation: u64, error: &StateError) {
+        self.broken.store(true, Ordering::SeqCst);
+        let mut failures = self.failures.lock();
+        if let StateError::Sled(detail) = error
+            && failures.len() < 2
+        {
+            failures.insert(generation, detail.clone());
+        }
+    }
+
+    /// Returns the error, once, if writes have failed both before and after sled was reopened.
+    pub(super) fn take_repeated_failure(&self) -> Option<String> {
+        let mut failures = self.failures.lock();
+        (failures.len() >= 2).then(|| std::mem::take(&mut *failures).into_values().next_back())?
     }
 
     /// Opens the database if it exists. If it is corrupt, quarantines it in `data_dir` and returns
@@ -135,6 +154,7 @@ impl Database {
         let mut current = self.current.write();
         current.release();
         self.whole.lock().clear();
+        self.failures.lock().clear();
         let aside = move_files(&self.dir, data_dir)
             .map_err(|error| io_error("moving the state aside", &error))?;
         tracing::error!(

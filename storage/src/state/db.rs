@@ -65,6 +65,16 @@ impl Db {
         if exists { self.tree(name).map(Some) } else { Ok(None) }
     }
 
+    /// Replaces a tree with an empty one. Removing its records instead would merge its pages, and in a
+    /// corrupt tree sled can retry a merge forever.
+    pub(super) fn replace_tree(&self, name: &str) -> Result<(), StateError> {
+        let (sled, tree) = (self.sled()?, self.tree(name)?);
+        if guarded(|| tree.first())?.is_some() {
+            guarded(|| sled.drop_tree(name))?;
+        }
+        self.tree(name).map(drop)
+    }
+
     pub(super) fn tree_names(&self) -> Vec<String> {
         let names = self.sled.iter().flat_map(sled::Db::tree_names);
         names.map(|name| String::from_utf8_lossy(&name).into_owned()).collect()

@@ -167,7 +167,7 @@ impl StateStore {
     }
 
     /// Starts a full write. In the separate layout this replaces the slot's database, which repairs
-    /// any corruption. In the shared one it removes the header, and then the records in bounded steps.
+    /// any corruption. In the shared one it removes the header, and then replaces the slot's tree.
     ///
     /// # Errors
     /// As [`StateStore::begin`], and [`StateError::Damaged`] if the shared database is corrupt.
@@ -177,6 +177,12 @@ impl StateStore {
         slot: Slot,
         layout: Layout,
     ) -> Result<SlotWriter, StateError> {
+        // A corrupt page that belongs to neither slot fails a write only when sled moves it.
+        if layout == Layout::Shared
+            && let Some(detail) = self.inner.databases.shared.take_repeated_failure()
+        {
+            return Err(StateError::Damaged { generation: self.generation(), detail });
+        }
         let begin = || self.writer(group, slot, layout, Base::Nothing);
         let begun = begin();
         if layout == Layout::Separate || !matches!(begun, Err(StateError::Sled(_))) {

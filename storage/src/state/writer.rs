@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::StateError;
@@ -161,6 +160,7 @@ impl SlotWriter {
         self.apply(Some(value))?;
         self.sync()?;
         self.database.whole.lock().insert(self.name.clone(), self.bytes);
+        self.database.failures.lock().clear();
 
         if self.layout == Layout::Separate {
             self.inner.databases.set_header(&self.id, true);
@@ -173,27 +173,10 @@ impl SlotWriter {
     }
 
     /// Deletes all records. This needs no sync, because the slot has no header.
-    fn clear(&mut self) -> Result<(), StateError> {
-        let (mut cleared, mut again) = (None, 0_u32);
-        loop {
-            let first = self.sled(|tree| {
-                let keys = tree.iter().keys();
-                keys.take(caps::STATE_BATCH_RECORDS_MAX).collect::<sled::Result<Vec<_>>>()
-            })?;
-            if first.is_empty() {
-                return Ok(());
-            }
-            // In a corrupt file, sled may list records that it cannot remove.
-            again += u32::from(cleared.is_some() && first.first() <= cleared.as_ref());
-            if again > caps::STATE_REMOVED_AGAIN_MAX {
-                return Err(StateError::Sled("deleted records keep reappearing".to_owned()));
-            }
-            cleared = first.last().cloned();
-            let mut batch = sled::Batch::default();
-            first.into_iter().for_each(|key| batch.remove(key));
-            self.sled(|tree| tree.apply_batch(batch))?;
-            std::thread::sleep(self.pause);
-        }
+    fn clear(&self) -> Result<(), StateError> {
+        let current = self.database.current.read();
+        let done = current.usable(self.generation)?.replace_tree(&self.name);
+        done.inspect_err(|error| self.database.record_failure(self.generation, error))
     }
 
     fn change(
@@ -263,12 +246,12 @@ impl SlotWriter {
             .usable(self.generation)?
             .tree(&self.name)
             .and_then(|tree| guarded(|| call(&tree)));
-        done.inspect_err(|_| self.database.broken.store(true, Ordering::SeqCst))
+        done.inspect_err(|error| self.database.record_failure(self.generation, error))
     }
 
     fn sync(&self) -> Result<(), StateError> {
         let done = self.database.current.write().sync(self.generation);
-        done.inspect_err(|_| self.database.broken.store(true, Ordering::SeqCst))
+        done.inspect_err(|error| self.database.record_failure(self.generation, error))
     }
 }
 

@@ -14,8 +14,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::sink::{Sink, fill_in, group, open};
-use ratequeue_storage::{Layout, Slot};
+use crate::sink::{Sink, fill_in, group, open, try_fill_in};
+use flate2::read::GzDecoder;
+use ratequeue_storage::{Layout, Slot, StateError, StateStore};
 
 /// A store after several checkpoints, and the records that each checkpoint contained.
 struct Fixture {
@@ -100,16 +101,29 @@ impl Fixture {
             if header.sequence == newest { outcomes.latest += 1 } else { outcomes.older += 1 }
         }
 
-        // The store must be writable again, if necessary after moving its database aside.
-        let is_stuck = |slot| store.begin_empty(&group(), slot, Layout::Shared).is_err();
-        if self.layout == Layout::Shared && Slot::ALL.into_iter().any(is_stuck) {
-            store.move_aside(store.generation(), what).unwrap();
+        for slot in Slot::ALL {
+            let rewritten = self.rewrite(&store, slot, what);
+            let mut sink = Sink::default();
+            store.read_slot(&group(), slot, &mut sink).unwrap();
+            assert_eq!(sink, rewritten, "{what}");
         }
+    }
 
-        let rewritten = fill_in(&store, self.layout, Slot::Zero, 5, 100);
-        let mut sink = Sink::default();
-        store.read_slot(&group(), Slot::Zero, &mut sink).unwrap();
-        assert_eq!(sink, rewritten, "{what}");
+    /// Writes a slot as a node does. The shared database may fail twice, and must then ask to be moved
+    /// aside.
+    fn rewrite(&self, store: &StateStore, slot: Slot, what: &str) -> Sink {
+        let attempts = if self.layout == Layout::Shared { 3 } else { 0 };
+        for _ in 0..attempts {
+            match try_fill_in(store, self.layout, slot, 5, 100) {
+                Ok(written) => return written,
+                Err(StateError::Damaged { generation, .. }) => {
+                    assert!(store.move_aside(generation, what).unwrap().is_some(), "{what}");
+                    break;
+                }
+                Err(_) => {}
+            }
+        }
+        fill_in(store, self.layout, slot, 5, 100)
     }
 
     /// Returns the directory of the database that holds slot 0.
@@ -147,6 +161,26 @@ fn a_checkpoint_that_verifies_is_intact() {
 #[test]
 fn corruption_of_a_separate_slot_leaves_the_other_intact() {
     corrupt_every_file(Layout::Separate);
+}
+
+/// The files are a [`fixture`] of the shared layout with one flipped bit. An index page of slot 1
+/// points to a page that is gone, so deleting the slot's records one by one would never end.
+#[test]
+fn a_slot_with_a_stale_index_is_rewritten() {
+    let dir = tempfile::tempdir().unwrap();
+    let state = dir.path().join("state");
+    copy_dir(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files/stale-index"), &state);
+    let mut db = GzDecoder::new(fs::File::open(state.join("db.gz")).unwrap());
+    std::io::copy(&mut db, &mut fs::File::create(state.join("db")).unwrap()).unwrap();
+
+    let (store, _) = open(dir.path());
+    let read = |slot| {
+        let mut sink = Sink::default();
+        store.read_slot(&group(), slot, &mut sink).map(|_| sink)
+    };
+    assert!(read(Slot::Zero).is_ok() && read(Slot::One).is_err());
+    let written = Slot::ALL.map(|slot| fill_in(&store, Layout::Shared, slot, 5, 100));
+    assert_eq!(Slot::ALL.map(|slot| read(slot).unwrap()), written);
 }
 
 /// Corrupts each file of the database at several offsets, in three ways: a flipped bit, a

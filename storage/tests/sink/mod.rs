@@ -13,8 +13,8 @@ use std::time::Duration;
 use ratequeue_codec::{encode, schema};
 use ratequeue_storage::keys::{KIND_LEASE, KIND_META, KIND_RESOURCE};
 use ratequeue_storage::{
-    GroupName, Header, Layout, LogId, Opened, RecordKey, RecordSink, Slot, SlotError, StateOptions,
-    StateStore,
+    GroupName, Header, Layout, LogId, Opened, RecordKey, RecordSink, Slot, SlotError, StateError,
+    StateOptions, StateStore,
 };
 
 /// A sink that collects all records. Its digest is the sum of their hashes.
@@ -85,7 +85,18 @@ pub fn fill(store: &StateStore, slot: Slot, sequence: u64, count: u64) -> Sink {
 
 /// Like [`fill`], in either layout.
 pub fn fill_in(store: &StateStore, layout: Layout, slot: Slot, sequence: u64, count: u64) -> Sink {
-    let mut writer = store.begin_empty(&group(), slot, layout).unwrap();
+    try_fill_in(store, layout, slot, sequence, count).unwrap()
+}
+
+/// Like [`fill_in`], for a store that may be corrupt.
+pub fn try_fill_in(
+    store: &StateStore,
+    layout: Layout,
+    slot: Slot,
+    sequence: u64,
+    count: u64,
+) -> Result<Sink, StateError> {
+    let mut writer = store.begin_empty(&group(), slot, layout)?;
     let mut sink = Sink::default();
     for id in 0..count {
         let kind = match id {
@@ -96,10 +107,10 @@ pub fn fill_in(store: &StateStore, layout: Layout, slot: Slot, sequence: u64, co
         let id = if kind == KIND_LEASE { id - 10 } else { id };
         // Values vary in length, and differ from one checkpoint to the next.
         let value = value(id * sequence, 20 + usize::try_from(id % 50).unwrap());
-        writer.put(kind, id, &value).unwrap();
+        writer.put(kind, id, &value)?;
         sink.records.insert((kind, id), value);
     }
 
-    writer.commit(&sink.header(sequence)).unwrap();
-    sink
+    writer.commit(&sink.header(sequence))?;
+    Ok(sink)
 }
