@@ -233,14 +233,15 @@ pub const CALENDAR_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub const PERIOD_END_ERROR_MS: u64 = ratequeue_limiter::caps::PERIOD_END_ERROR_MS;
 
 /// The longest time that a commit index waits for an append to carry it.
-pub const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(5);
+pub const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(25);
 
-/// After this many appends in close succession, the leader expects another.
-pub const STEADY_APPENDS: u32 = 8;
-
-/// A follower counts as having clients for this long after it forwards a request. Two keepalive
-/// intervals, so that it includes every follower with a waiting request.
+/// A follower counts as having clients for this long after it forwards a request about a lease or a
+/// command. Two keepalive intervals, so that it includes every follower with a waiting request.
 pub const FORWARDER_TIME: Duration = KEEPALIVE_INTERVAL.saturating_mul(2);
+
+/// The same after a read, which needs only the commits so far. It is short, so that a readiness probe
+/// does not count as a client until the next one.
+pub const READER_TIME: Duration = Duration::from_millis(100);
 
 /// Appends wait while this much is not yet synced, which bounds the memory behind a hung disk.
 pub const UNSYNCED_BYTES_MAX: u32 = 16 * 1024 * 1024;

@@ -224,6 +224,7 @@ async fn a_log_that_cannot_be_written_ends_the_group_and_says_so() {
         log_dir: dir.path().join("log"),
         store,
         timing: Timing::default(),
+        may_delay_notices: true,
         checkpoint: CheckpointPolicy::default(),
         transport: Arc::new(NoTransport),
         others: Vec::new(),

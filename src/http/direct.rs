@@ -7,6 +7,7 @@
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::Method;
 use axum::response::{IntoResponse, Response};
+use futures::FutureExt;
 use ratequeue_limiter::Action;
 
 use super::auth::{self, Needs};
@@ -58,31 +59,33 @@ impl Direct {
     }
 
     /// Handles the request.
-    pub async fn respond(self, service: &Service, request: Request) -> Response {
-        let response = self.handle(service, request).await.unwrap_or_else(Failure::into_response);
-        super::finish(service, response, self.key.0.as_str())
-    }
-
-    async fn handle(&self, service: &Service, request: Request) -> Result<Response, Failure> {
-        let (mut parts, body) = request.into_parts();
-        parts.extensions.insert(self.key.clone());
-        let _key_slot = auth::authorize(service, self.route.needs(), &mut parts, &mut None).await?;
-        match self.route {
-            Route::Acquire => {
-                let ResourcePath(name) = ResourcePath::from_request_parts(&mut parts, &()).await?;
-                let RequestKey(key) = RequestKey::from_request_parts(&mut parts, &()).await?;
-                let body = extract::read(service, &parts, body).await?;
-                let item = acquire::item_of(key, name, BufferedRequest { parts, body })?;
-                acquire::acquire_one(service, &item).await
+    pub fn respond(self, service: &Service, request: Request) -> impl Future<Output = Response> {
+        let (Self { route, key }, (mut parts, body)) = (self, request.into_parts());
+        parts.extensions.insert(key.clone());
+        // A block, because each async fn that takes the request would store another copy of it.
+        let handling = async move {
+            let _key_slot = auth::authorize(service, route.needs(), &mut parts, &mut None).await?;
+            match route {
+                Route::Acquire => {
+                    let ResourcePath(name) =
+                        ResourcePath::from_request_parts(&mut parts, &()).await?;
+                    let RequestKey(key) = RequestKey::from_request_parts(&mut parts, &()).await?;
+                    let body = extract::read(service, &parts, body).await?;
+                    let item = acquire::item_of(key, name, BufferedRequest { parts, body })?;
+                    acquire::acquire_one(service, &item).await
+                }
+                Route::Release => {
+                    let lease = LeasePath::from_request_parts(&mut parts, &()).await?;
+                    let body = extract::read(service, &parts, body).await?;
+                    let request = BufferedRequest { parts, body };
+                    // Boxed, because its future is larger than that of an acquire.
+                    Box::pin(leases::release(State(service.clone()), lease, request)).await
+                }
             }
-            Route::Release => {
-                let lease = LeasePath::from_request_parts(&mut parts, &()).await?;
-                let body = extract::read(service, &parts, body).await?;
-                let request = BufferedRequest { parts, body };
-                // Boxed, because its future is larger than that of an acquire.
-                Box::pin(leases::release(State(service.clone()), lease, request)).await
-            }
-        }
+        };
+        handling.map(move |handled| {
+            super::finish(service, handled.unwrap_or_else(Failure::into_response), key.0.as_str())
+        })
     }
 }
 

@@ -636,8 +636,8 @@ impl IntoResponse for Failure {
             StatusCode::from_u16(self.problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let mut response = status.into_response();
 
-        if self.code() == ErrorCode::BodyTooLarge {
-            // The rest of the body is unread, so the connection cannot be reused.
+        if matches!(self.code(), ErrorCode::BodyTooLarge | ErrorCode::HeadTooLarge) {
+            // The rest of the request is unread, so the connection cannot be reused.
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         let extensions = response.extensions_mut();

@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ratequeue_api::cluster::Founding;
+use ratequeue_limiter::ResourceName;
 use ratequeue_raft::{
     Address, Calls, Group, GroupOptions, LevelCeiling, LinkOptions, NoTransport, NodeId, Peers,
     Timing, Transport,
@@ -297,6 +298,8 @@ impl Node {
             log_dir,
             store: store.clone(),
             timing,
+            // Every node reads the API keys and the catalog from its own replica.
+            may_delay_notices: name != GLOBAL,
             level_max: self.options.level_max,
             level_ceiling,
             checkpoint: self.options.checkpoint,
@@ -385,6 +388,22 @@ impl Node {
             self.stats.sample(member.groups()),
             self.history.run(member.groups())
         );
+    }
+
+    /// Makes a local read of a resource include the latest grants, which are settled, announced to
+    /// followers and counted in batches.
+    pub async fn refresh(&self, group: &Group, resource: &ResourceName) {
+        self.flush_permits(group, resource).await;
+        group.refresh().await;
+        self.stats.refresh(group);
+    }
+
+    /// Settles the fast grants of a resource that this node has made so far.
+    pub async fn flush_permits(&self, group: &Group, resource: &ResourceName) {
+        let mut holders = self.member().into_iter().flat_map(|member| &member.holders);
+        if let Some(holders) = holders.find(|holders| holders.group.name() == group.name()) {
+            holders.flush(Some(resource)).await;
+        }
     }
 
     /// Reports fast grants to both groups. Runs forever.

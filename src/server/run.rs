@@ -15,6 +15,7 @@ use ratequeue_raft::{Calls, NodeId};
 use ratequeue_tls::PortTls;
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::{JoinError, JoinHandle};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::cluster;
 use crate::http::conn::server::Server;
@@ -112,10 +113,16 @@ impl Listening {
         let working = {
             let (node, relay) = (Arc::clone(&node), Arc::downgrade(&relay));
             tokio::spawn(async move {
+                // A wakeup polls every future of its task, so those that grants wake have their own.
+                let (counting, syncing) = (Arc::clone(&node), Arc::clone(&node));
+                let _tasks = [
+                    AbortOnDropHandle::new(tokio::spawn(async move { counting.count().await })),
+                    AbortOnDropHandle::new(tokio::spawn(
+                        async move { syncing.sync_blocks().await },
+                    )),
+                ];
                 tokio::join!(
-                    node.count(),
                     node.follow_level(),
-                    node.sync_blocks(),
                     node.answer(relay),
                     node.watch_regions(),
                     checkup::run(&node),

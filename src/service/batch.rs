@@ -87,18 +87,25 @@ impl Submission {
 
     /// Waits for the decision. If the group's feature level is too low for the command, submits
     /// its older form instead; the flag reports that.
-    pub async fn decide(self) -> (Decision, bool) {
-        let Self { group, command, batched } = self;
-        let decision = match batched {
-            Some(receiver) => receiver.await.unwrap_or(Err(SubmitError::UnknownOutcome)),
-            None => group.submit(command.clone()).await,
-        };
-        if matches!(decision, Err(SubmitError::FeatureNotEnabled { .. }))
-            && let Some(older) = older_form(command)
-        {
+    #[expect(clippy::manual_async_fn, reason = "an async fn would store the command twice")]
+    pub fn decide(mut self) -> impl Future<Output = (Decision, bool)> {
+        async move {
+            let decision = match self.batched.take() {
+                Some(receiver) => receiver.await.unwrap_or(Err(SubmitError::UnknownOutcome)),
+                None => self.group.submit_ref(&self.command).await,
+            };
+            if !matches!(decision, Err(SubmitError::FeatureNotEnabled { .. })) {
+                return (decision, false);
+            }
             // Boxed to keep the common future small.
-            return (Box::pin(group.submit(older)).await, true);
+            Box::pin(self.decide_older(decision)).await
         }
-        (decision, false)
+    }
+
+    async fn decide_older(self, decision: Decision) -> (Decision, bool) {
+        match older_form(self.command) {
+            Some(older) => (self.group.submit(older).await, true),
+            None => (decision, false),
+        }
     }
 }

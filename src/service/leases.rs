@@ -285,6 +285,7 @@ impl Service {
     {
         let router = Router::new(&self.node, context, RequestKind::Read)?;
         let read = async |group: Group| {
+            self.node.refresh(&group, &query.resource).await;
             let (wanted, render) = (query.clone(), render.clone());
             let read = move || page(&group, &wanted).map(|page| render(page, group.name()));
             let rendered = self.node.lists.run(read).await?;

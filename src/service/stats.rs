@@ -99,6 +99,7 @@ impl Service {
     ) -> Result<Routed<ResourceStatus>, ServiceError> {
         let router = Router::new(&self.node, context, RequestKind::Read)?;
         let read = async |group: Group| {
+            self.node.refresh(&group, name).await;
             let current = group.read_now(|state, now| {
                 let (spec, lanes) =
                     (state.resource(name)?.spec, state.lane_usage(name, BUSIEST_LANES));
@@ -136,6 +137,9 @@ impl Service {
     /// # Errors
     /// Too many scrapes are queued.
     pub async fn metrics(&self) -> Result<Bytes, ServiceError> {
+        if let Some([region, global]) = self.node.member().map(|member| &member.holders) {
+            tokio::join!(region.flush(None), global.flush(None));
+        }
         let node = Arc::clone(&self.node);
         let text = self.node.scrapes.run(move || {
             let cluster = node.member().map(cluster_sources);

@@ -32,7 +32,9 @@ impl Service {
     ) -> Attempt<UsageReport> {
         let router = Router::new(&self.node, context, RequestKind::Read)?;
         let read = async |group: Group| {
+            self.node.flush_permits(&group, name).await;
             group.read_barrier().await?;
+            self.node.stats.refresh(&group);
             let mut report = read_usage(&group, name, lane)?;
             self.node.stats.complete(group.name(), name, &mut report.limits);
             Ok((report, None))
@@ -58,6 +60,7 @@ impl Service {
         let applied = group.wait_applied(index.unwrap_or_default()).await;
         applied.map_err(|error| ServiceError::from(error).after_effect())?;
 
+        self.node.stats.refresh(&group);
         let mut value = read_usage(&group, name, set.lane.as_ref())?;
         for limit in &mut value.limits {
             // The statistics may still have the window from before the command.

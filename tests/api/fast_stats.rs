@@ -88,3 +88,60 @@ async fn metrics_count_fast_grants_by_resource_or_template() {
         assert_eq!(sample(text, &format!("ratequeue_{name}_total"), &[r]), 0.0);
     }
 }
+
+/// Grants are settled and counted in batches, which a read must not have to wait for.
+#[tokio::test]
+async fn timed_a_read_includes_every_earlier_grant() {
+    let node = InProcessNode::start().await;
+    let client = &node.client;
+    client.create_fast("fast", large_limits()).await;
+    client.create("committed", large_limits()["limits"].clone()).await;
+    client.acquire_until_fast_with_refunds("fast", json!({})).await;
+    client.granted("committed", json!({})).await;
+
+    for (round, name) in (0..6).flat_map(|round| [(round, "fast"), (round, "committed")]) {
+        // The previous read has made reports frequent for a moment.
+        tokio::time::sleep(Duration::from_millis(120)).await;
+        let before = client.stats(name).await;
+        for _ in 0..3 {
+            client.granted(name, json!({})).await;
+        }
+        let held = before["held"].as_u64().unwrap() + 3;
+        if round % 2 == 0 {
+            let listed = client.get(&format!("/v1/resources/{name}/leases")).await;
+            assert_eq!(
+                listed.is(200).body["leases"].as_array().unwrap().len() as u64,
+                held,
+                "{name}"
+            );
+            continue;
+        }
+        let after = client.stats(name).await;
+        let granted =
+            |stats: &serde_json::Value| stats["throughput"]["granted_per_s"].as_f64().unwrap();
+        assert_eq!(after["held"], held, "{name}");
+        assert_eq!((10.0 * (granted(&after) - granted(&before))).round(), 3.0, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn timed_fast_grants_at_a_low_rate_share_log_entries() {
+    let node = InProcessNode::start().await;
+    let client = &node.client;
+    let limits = json!({"rate": {"kind": "rate", "quota": 100_000_000, "window_ms": 1_000}});
+    client.create_fast("r", json!({"limits": limits})).await;
+    client.create("probe", concurrency(2)).await;
+    let grant_with_pauses = async |count| {
+        for _ in 0..count {
+            client.granted("r", json!({})).await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    // The holder sizes its blocks by the demand.
+    grant_with_pauses(100).await;
+
+    let first = client.granted("probe", json!({})).await.log_index();
+    grant_with_pauses(100).await;
+    let entries = client.granted("probe", json!({})).await.log_index() - first;
+    assert!((10..70).contains(&entries), "100 grants took {entries} entries");
+}

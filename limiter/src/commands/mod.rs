@@ -55,6 +55,8 @@ impl State {
 
         let mut entry = Entry::new(index, now);
         self.run_due_work(&mut entry);
+        // Most commands have one event, and events are large.
+        entry.events.reserve(commands.len());
         let outcomes: Vec<_> = commands
             .into_iter()
             .map(|command| {

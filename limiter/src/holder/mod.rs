@@ -16,6 +16,7 @@ use crate::model::api_key::KeyId;
 use crate::model::block::{CloseBlock, HolderId, OpenBlock, Settle, SyncBlocks, Units, permit_id};
 use crate::model::command::Acquire;
 use crate::model::ids::{BlockId, LeaseSeq};
+use crate::model::lease_id::LeaseId;
 use crate::model::load::Load;
 use crate::model::name::{RequestId, ResourceName};
 use crate::model::outcome::{Grant, LeaseView, Phase};
@@ -84,10 +85,12 @@ impl Report {
         Self { bytes_max: caps::SYNC_BYTES_MAX >> failures.min(4), ..Self::new(holder) }
     }
 
-    /// Returns true if a report of twice this size would not fit.
+    /// Returns true if the report only settles permits, and one of twice its size would still fit.
     #[must_use]
-    pub fn is_half_full(&self) -> bool {
-        2 * self.sync.items() > caps::SYNC_ITEMS_MAX || 2 * self.bytes > self.bytes_max
+    pub fn can_wait(&self) -> bool {
+        let has_space =
+            2 * self.sync.items() <= caps::SYNC_ITEMS_MAX && 2 * self.bytes <= self.bytes_max;
+        has_space && self.sync.opens.is_empty() && self.sync.closes.is_empty()
     }
 
     /// Takes the space for one more item, if there is any.
@@ -248,6 +251,12 @@ impl Holder {
     #[must_use]
     pub fn is_unsettled(&self, request: &RequestId) -> bool {
         self.keys.contains(request)
+    }
+
+    /// Returns the newest permit that is not known to be settled. Permits are settled in order.
+    #[must_use]
+    pub fn last_unsettled(&self) -> Option<LeaseId> {
+        self.blocks.iter().rev().find_map(|held| Some(held.unsettled.back()?.0.lease))
     }
 
     /// Follows the replica, and adds what it lacks to a report. With a `salt`, which must be random

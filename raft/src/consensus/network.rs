@@ -44,6 +44,8 @@ pub(crate) struct Network {
     /// Returns false while this node must not start an election: see [`super::campaign`].
     pub may_campaign: Arc<dyn Fn() -> bool + Send + Sync>,
     pub forwarders: Arc<Forwarders>,
+    /// The longest time for which a commit notice is held back.
+    pub notice_delay: Duration,
     pub snapshots_sent: Arc<SnapshotsSent>,
 }
 
@@ -195,13 +197,12 @@ impl RaftNetworkV2<Types> for Peer {
                 .unwrap_or_else(|_| Err(TransportError::Unreachable("connection timed out".into())))
                 .inspect_err(|error| self.record_failure(error))
                 .map_err(rpc_error)?;
+            let forwarders = Arc::clone(&self.network.forwarders);
             let exchange = Exchange {
                 appends: input.fuse(),
                 frames: Some(frames),
                 ready: None,
-                held: HeldNotice::new(Instant::now()),
-                follower: self.target.node,
-                forwarders: Arc::clone(&self.network.forwarders),
+                held: HeldNotice::new(self.target.node, forwarders, self.network.notice_delay),
                 responses: Some(responses),
                 owed: VecDeque::new(),
                 moved: Instant::now(),
@@ -297,8 +298,6 @@ struct Exchange<S> {
     frames: Option<mpsc::Sender<Bytes>>,
     ready: Option<Bytes>,
     held: HeldNotice<Append>,
-    follower: NodeId,
-    forwarders: Arc<Forwarders>,
     /// `None` after the last response.
     responses: Option<Responses>,
     /// The sizes of the frames that await a response, oldest first.
@@ -369,7 +368,6 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
         let frames = self.frames.as_ref();
         let has_frame = self.ready.is_some();
 
-        let deadline = self.held.deadline();
         let may_send = self.owed.len() < self.window
             && self.owed.iter().sum::<usize>() < caps::APPEND_WINDOW_BYTES;
         let timeout = self.timeout + transfer_time(self.owed.front().copied().unwrap_or(0));
@@ -399,23 +397,18 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
                 }
             }
             append = self.appends.next(), if frames.is_some() && !has_frame => Some(Step::Offered(append)),
-            () = tokio::time::sleep_until(deadline.unwrap_or(self.moved)), if deadline.is_some() => {
-                Some(Step::Append(self.held.take()))
-            }
+            notice = self.held.due() => Some(Step::Append(notice)),
             () = tokio::time::sleep_until(self.moved + timeout), if !self.owed.is_empty() => Some(Step::Stuck),
         }
     }
 
-    /// Holds back an append that only carries the commit index, if another is likely to follow.
+    /// Holds back an append that only carries the commit index, unless something waits for it.
     fn pace(&mut self, append: Option<Append>) -> Step {
         let Some(append) = append else { return Step::Append(self.held.take()) };
-        let now = Instant::now();
         if !append.entries.is_empty() {
-            self.held.record_entries(now);
+            self.held.record_entries();
             return Step::Append(Some(append));
         }
-        let is_awaited = self.forwarders.contains(self.follower, now);
-        let due = self.held.hold(append, is_awaited, now);
-        due.map_or(Step::Continue, |append| Step::Append(Some(append)))
+        self.held.hold(append).map_or(Step::Continue, |append| Step::Append(Some(append)))
     }
 }

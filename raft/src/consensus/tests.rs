@@ -45,6 +45,7 @@ async fn open(timing: Timing, transport: Arc<dyn Transport>, may_lead: bool) -> 
         log_dir: dir.path().join("log"),
         store,
         timing,
+        may_delay_notices: true,
         level_max: LEVEL_MAX,
         level_ceiling: tokio::sync::watch::channel(Some(LEVEL_MAX)).1,
         checkpoint: CheckpointPolicy::default(),

@@ -33,7 +33,7 @@ impl Group {
             return first;
         }
         let again = |(command, result)| self.resubmit(command, budget.clone(), result);
-        join_all(commands.into_iter().zip(first).map(again)).await
+        join_all(commands.iter().zip(first).map(again)).await
     }
 
     async fn submit_all_to(

@@ -11,6 +11,7 @@ use std::slice;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use openraft::async_runtime::WatchReceiver;
 use ratequeue_codec::{self as codec, schema};
 use ratequeue_limiter::{
     Command, Grant, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FIRST, LeaseId, LeaseView, NO_CALL, Phase,
@@ -133,8 +134,16 @@ impl Group {
     /// # Errors
     /// As [`Group::submit_local`], except that a missing leader is [`SubmitError::NoQuorum`].
     pub async fn submit(&self, command: Command) -> Result<Applied, SubmitError> {
+        self.submit_ref(&command).await
+    }
+
+    /// As [`Group::submit`], for a caller that keeps the command.
+    ///
+    /// # Errors
+    /// As [`Group::submit`].
+    pub async fn submit_ref(&self, command: &Command) -> Result<Applied, SubmitError> {
         let budget = self.retry_budget();
-        let first = self.submit_once(&command).await;
+        let first = self.submit_once(command).await;
         if first.is_ok() {
             return first;
         }
@@ -146,7 +155,7 @@ impl Group {
     /// runs out.
     pub(super) async fn resubmit(
         &self,
-        command: Command,
+        command: &Command,
         mut budget: RetryBudget,
         mut result: Result<Applied, SubmitError>,
     ) -> Result<Applied, SubmitError> {
@@ -156,7 +165,7 @@ impl Group {
                 Err(error) => budget.after(error)?,
             }
             self.pause().await;
-            result = self.submit_once(&command).await;
+            result = self.submit_once(command).await;
         }
     }
 
@@ -166,9 +175,13 @@ impl Group {
             Some(leader) if leader != self.node() && command.level() > self.level() => {
                 Err(SubmitError::FeatureNotEnabled { behind: None })
             }
-            Some(leader) if leader != self.node() => self.submit_to(leader, command).await,
+            // Boxed to keep the leader's future small.
+            Some(leader) if leader != self.node() => {
+                Box::pin(self.submit_to(leader, command)).await
+            }
             Some(_) | None => {
-                let mut result = self.submit_local(command.clone()).await;
+                self.wait_for_initial_level().await?;
+                let mut result = self.propose(command.clone()).await;
                 self.allow_for_command(&mut result, Path::Local);
                 result
             }
@@ -199,6 +212,19 @@ impl Group {
                 Err(error) => budget.after(error)?,
             }
             self.pause().await;
+        }
+    }
+
+    /// Asks the leader for a commit notice that it may be holding back, so that a local read sees the
+    /// latest entries. Unlike a barrier it never fails, and waits no longer than the notice would.
+    pub async fn refresh(&self) {
+        let last_index = self.raft().metrics().borrow_watched().last_log_index;
+        if let Some(leader) = self.leader().filter(|leader| *leader != self.node())
+            && self.inner.may_delay_notices
+            && last_index > self.applied_index()
+        {
+            let asking = async { self.wait_applied(self.read_index_of(leader).await?).await };
+            let _ = Box::pin(tokio::time::timeout(caps::COMMIT_NOTICE_DELAY, asking)).await;
         }
     }
 
@@ -368,17 +394,27 @@ impl Group {
     ///
     /// # Errors
     /// The frame cannot be decoded, so it had no effect.
-    pub async fn receive_forwarded(&self, frame: Bytes) -> Result<Bytes, CallRefused> {
+    pub async fn receive_forwarded(
+        &self,
+        from: NodeId,
+        frame: Bytes,
+    ) -> Result<Bytes, CallRefused> {
         let arrived = Instant::now();
-        let request = codec::decode(schema::FORWARD_QUESTION, &frame)
+        let request: ForwardRequest = codec::decode(schema::FORWARD_QUESTION, &frame)
             .map_err(|error| CallRefused(error.to_string()))?;
+        let forwarders = &self.replica().forwarders;
+        if !matches!(request, ForwardRequest::ReadIndex) {
+            forwarders.record(from, caps::FORWARDER_TIME);
+        }
         let mut reply = match request {
             ForwardRequest::Submit(command) => {
                 ForwardReply::Submitted(Box::new(self.submit_local(*command).await))
             }
-            ForwardRequest::ReadIndex => ForwardReply::ReadIndex(
-                self.read_barrier_local().await.map(|()| self.applied_index().unwrap_or_default()),
-            ),
+            ForwardRequest::ReadIndex => {
+                let read = self.read_barrier_local().await;
+                forwarders.record(from, caps::READER_TIME);
+                ForwardReply::ReadIndex(read.map(|()| self.applied_index().unwrap_or_default()))
+            }
             ForwardRequest::ReadLease(lease) => {
                 ForwardReply::LeaseRead(Box::new(self.read_lease_local(lease).await))
             }

@@ -75,17 +75,27 @@ impl Group {
     /// See [`SubmitError`] for whether the command may have taken effect.
     pub async fn submit_local(&self, command: Command) -> Result<Applied, SubmitError> {
         self.wait_for_initial_level().await?;
+        self.propose(command).await
+    }
+
+    /// Queues a command at once, so that the future does not hold it.
+    pub(super) fn propose(
+        &self,
+        command: Command,
+    ) -> impl Future<Output = Result<Applied, SubmitError>> {
         let (answer, answered) = oneshot::channel();
         self.enqueue(Submitted {
             command,
             answer: Responder::Single(answer),
             since: Instant::now(),
         });
-        // The responder is dropped unused only if the proposer is gone.
-        let mut applied = answered.await.unwrap_or(Err(SubmitError::UnknownOutcome))?;
-        // Account for the time since the entry's timestamp.
-        time_left::show(&mut applied, self.inner.replica.clock.now());
-        Ok(applied)
+        async move {
+            // The responder is dropped unused only if the proposer is gone.
+            let mut applied = answered.await.unwrap_or(Err(SubmitError::UnknownOutcome))?;
+            // Account for the time since the entry's timestamp.
+            time_left::show(&mut applied, self.inner.replica.clock.now());
+            Ok(applied)
+        }
     }
 
     /// Like [`Group::submit_local`] for several commands, which usually share an entry. Each is

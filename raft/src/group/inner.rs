@@ -36,6 +36,7 @@ pub(crate) struct Inner {
     /// Set when the proposer has exited.
     pub drained: watch::Sender<bool>,
     pub timing: Timing,
+    pub may_delay_notices: bool,
     pub transport: Arc<dyn Transport>,
     pub ceiling: LevelCeiling,
     /// Aborted when the last handle is dropped.

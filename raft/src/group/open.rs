@@ -114,6 +114,7 @@ async fn consensus(
         timing: options.timing,
         may_campaign: Arc::new(may_campaign),
         forwarders: Arc::clone(&replica.forwarders),
+        notice_delay: caps::COMMIT_NOTICE_DELAY * u32::from(options.may_delay_notices),
         snapshots_sent: Arc::clone(&replica.snapshots_sent),
     };
 
@@ -200,6 +201,7 @@ impl Group {
             stop: watch::Sender::new(false),
             drained: watch::Sender::new(false),
             timing: options.timing,
+            may_delay_notices: options.may_delay_notices,
             transport: options.transport,
             ceiling: options.level_ceiling,
             tasks: Mutex::new(JoinSet::new()),

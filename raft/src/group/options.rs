@@ -28,6 +28,9 @@ pub struct GroupOptions {
     pub store: StateStore,
     /// Heartbeat and election timing.
     pub timing: Timing,
+    /// A follower without clients may learn of a commit up to
+    /// [`COMMIT_NOTICE_DELAY`](crate::caps::COMMIT_NOTICE_DELAY) late, which saves messages.
+    pub may_delay_notices: bool,
     /// The highest feature level to support, from 1 to [`LEVEL_MAX`](ratequeue_limiter::LEVEL_MAX).
     pub level_max: u32,
     /// Limits raises of the feature level that this node proposes.

@@ -60,8 +60,7 @@ impl ratequeue_link::Service for Service {
         let Ok(kind) = request.try_get_u8() else { return refuse("empty request") };
         if kind == ALONE {
             return if channel == Channel::Forward {
-                found.replica().forwarders.record(from, tokio::time::Instant::now());
-                async move { found.receive_forwarded(request).await }.boxed()
+                async move { found.receive_forwarded(from, request).await }.boxed()
             } else {
                 async move { Ok(found.receive(request).await) }.boxed()
             };

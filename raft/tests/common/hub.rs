@@ -47,6 +47,8 @@ pub struct Network {
     faults: Mutex<Faults>,
     frames: AtomicU64,
     bulk_frames: AtomicU64,
+    /// The frames of the append streams, by their receiver.
+    appends: Mutex<BTreeMap<NodeId, u64>>,
     snapshots_broken: AtomicU64,
     /// The frames of the most recent snapshot.
     snapshot: Mutex<Vec<Bytes>>,
@@ -106,6 +108,11 @@ impl Network {
     /// Returns the number of transfers that [`Network::break_snapshots`] has interrupted.
     pub fn snapshots_broken(&self) -> u64 {
         self.snapshots_broken.load(Ordering::SeqCst)
+    }
+
+    /// Returns the number of appends sent to a node so far, without heartbeats.
+    pub fn appends_to(&self, node: NodeId) -> u64 {
+        self.appends.lock().get(&node).copied().unwrap_or_default()
     }
 
     /// Returns the number of snapshot frames sent so far.
@@ -182,7 +189,7 @@ impl Transport for Link {
             let group = network.group(to)?;
             let response = match channel {
                 Channel::Forward => group
-                    .receive_forwarded(frame)
+                    .receive_forwarded(from, frame)
                     .await
                     .map_err(|rejection| TransportError::Broken(rejection.0))?,
                 Channel::Control | Channel::Log | Channel::Bulk | Channel::Call => {
@@ -226,6 +233,8 @@ impl Transport for Link {
                             return None;
                         }
                     }
+                    *network.appends.lock().entry(to).or_default() +=
+                        u64::from(channel == Channel::Log);
                     while channel == Channel::Log
                         && network.faults.lock().entries_blocked.contains(&to)
                     {

@@ -226,6 +226,7 @@ pub async fn try_open(dir: &Path, setup: &NodeSetup) -> Result<Group, OpenError>
         .await
         .unwrap(),
         timing: setup.timing,
+        may_delay_notices: true,
         checkpoint: setup.checkpoint,
         transport: Arc::clone(&setup.transport),
         others: setup.others.clone(),

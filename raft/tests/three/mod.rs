@@ -4,6 +4,7 @@
 //! - `consistency`: reads are never stale, on any node.
 //! - `failover`: leader crashes, partitions and restarts.
 //! - `members`: leadership transfers and membership changes.
+//! - `notices`: when a follower learns of a commit.
 //! - `requests`: commands and waiting requests, on the leader and on followers.
 //! - `time`: the replicated clock across failovers.
 //! - `watching`: the event journal.
@@ -12,6 +13,7 @@ mod catching_up;
 mod consistency;
 mod failover;
 mod members;
+mod notices;
 mod requests;
 mod time;
 mod watching;

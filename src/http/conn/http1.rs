@@ -8,8 +8,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use http_body_util::BodyExt;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
@@ -36,27 +38,37 @@ const LINGER_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn serve(stream: ClientStream, session: Session, shutdown: impl Future<Output = ()>) {
     let mut io = Intercepted { stream, parse_error: None };
     let has_unread_body = AtomicBool::new(false);
-    let service = service_fn(|request| async {
-        let in_flight = session.connection.begin_request();
-        let response = session.respond(request).await;
-        // Handlers set `Connection: close` when they respond without reading the body.
-        has_unread_body
-            .store(response.headers().contains_key(header::CONNECTION), Ordering::Relaxed);
-        Ok::<_, Infallible>(busy_while_streaming(response, in_flight))
+    let service = service_fn(|request| {
+        let (in_flight, has_unread_body) = (session.connection.begin_request(), &has_unread_body);
+        // With a limit of its own, hyper would copy two large arrays for each request.
+        let responding = match request.headers().len() {
+            ..=HEADERS_MAX => session.respond(request),
+            _ => session.reject(&request, head_too_large()),
+        };
+        responding.map(move |response| {
+            // Handlers set `Connection: close` when they respond without reading the body.
+            has_unread_body
+                .store(response.headers().contains_key(header::CONNECTION), Ordering::Relaxed);
+            Ok::<_, Infallible>(busy_while_streaming(response, in_flight))
+        })
     });
+
     let mut builder = Builder::new();
     builder.timer(HeadTimer::new()).header_read_timeout(HEAD_TIMEOUT);
     builder.keep_alive(!session.is_single_use());
-    builder.max_buf_size(HEAD_BYTES_MAX).max_headers(HEADERS_MAX);
+    builder.max_buf_size(HEAD_BYTES_MAX);
 
     let is_intact = {
         let mut serving = pin!(builder.serve_connection(TokioIo::new(&mut io), service));
+        // This polls it only when it was woken, and not at each step of a request: that takes locks.
+        let mut shutdown = FuturesUnordered::from_iter([shutdown]);
         tokio::select! {
-            result = serving.as_mut() => result.is_ok(),
-            () = shutdown => {
+            biased;
+            _ = shutdown.next() => {
                 serving.as_mut().graceful_shutdown();
                 serving.await.is_ok()
             }
+            result = serving.as_mut() => result.is_ok(),
         }
     };
 
@@ -71,6 +83,13 @@ pub async fn serve(stream: ClientStream, session: Session, shutdown: impl Future
     if stream.shutdown().await.is_ok() && has_unread_body.load(Ordering::Relaxed) {
         let _ = timeout(LINGER_TIMEOUT, linger(stream)).await;
     }
+}
+
+fn head_too_large() -> Failure {
+    let detail = format!(
+        "The request line and headers exceed {HEAD_BYTES_MAX} bytes or {HEADERS_MAX} headers."
+    );
+    Failure::new(ErrorCode::HeadTooLarge, detail)
 }
 
 /// Keeps the connection from counting as idle until a streaming response has ended.
@@ -95,13 +114,14 @@ async fn linger(stream: ClientStream) {
 
 /// Serializes the last response of a connection.
 async fn encode(response: Response) -> Vec<u8> {
-    let (parts, body) = response.into_parts();
+    let (mut parts, body) = response.into_parts();
+    parts.headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let mut head = format!("HTTP/1.1 {}\r\n", parts.status);
     for (name, value) in &parts.headers {
         head += &format!("{name}: {}\r\n", value.to_str().unwrap_or_default());
     }
-    head += &format!("connection: close\r\ncontent-length: {}\r\n\r\n", body.len());
+    head += &format!("content-length: {}\r\n\r\n", body.len());
     [head.as_bytes(), &body].concat()
 }
 
@@ -124,10 +144,7 @@ impl Intercepted {
             && !bytes.windows(served_by.len()).any(|name| name.eq_ignore_ascii_case(served_by));
         if is_generated {
             self.parse_error = Some(if is_too_large {
-                let detail = format!(
-                    "The request line and headers exceed {HEAD_BYTES_MAX} bytes or {HEADERS_MAX} headers."
-                );
-                Failure::new(ErrorCode::HeadTooLarge, detail)
+                head_too_large()
             } else {
                 Failure::bad_request("The request line or a header is not valid HTTP/1.1.")
             });

@@ -3,6 +3,7 @@
 //! The server runs from the moment the address is bound. Until the node has opened its data
 //! directory, it serves health checks and rejects everything else.
 
+use std::future::ready;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -12,6 +13,8 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
@@ -73,30 +76,33 @@ impl Server {
     }
 
     /// Routes a request, or rejects it if the node is starting or the connection is surplus.
-    pub(super) async fn respond(
+    fn respond(
         &self,
         mut request: hyper::Request<Incoming>,
         is_surplus: bool,
-    ) -> Response {
+    ) -> BoxFuture<'_, Response> {
         if let Some(redirect) = self.base_path.strip(&mut request) {
-            return redirect;
+            return ready(redirect).boxed();
         }
         let is_health = HEALTH.contains(&request.uri().path());
         let failure = match self.routes.get() {
             Some((router, service)) if is_health || !is_surplus => {
-                let direct = service.as_ref().and_then(|it| Some((it, Direct::of(it, &request)?)));
-                let mut response = if let Some((service, direct)) = direct {
-                    // Boxed, so that an idle connection does not hold the handler's memory.
-                    Box::pin(direct.respond(service, request.map(Body::new))).await
-                } else {
-                    let Ok(response) = router.call(request).await;
+                let prefixed = |mut response| {
+                    self.base_path.prefix_location(&mut response);
                     response
                 };
-                self.base_path.prefix_location(&mut response);
-                return response;
+                let direct = service.as_ref().and_then(|it| Some((it, Direct::of(it, &request)?)));
+                return match direct {
+                    Some((service, direct)) => {
+                        direct.respond(service, request.map(Body::new)).map(prefixed).boxed()
+                    }
+                    None => {
+                        router.call(request).map(move |Ok(response)| prefixed(response)).boxed()
+                    }
+                };
             }
             None if request.uri().path() == "/healthz" => {
-                return crate::http::ALIVE.into_response();
+                return ready(crate::http::ALIVE.into_response()).boxed();
             }
             None => Failure::new(
                 ErrorCode::NoQuorum,
@@ -104,7 +110,7 @@ impl Server {
             ),
             Some(_) => Failure::too_many_connections(),
         };
-        crate::http::refusal(self.node, request.headers(), failure)
+        ready(crate::http::refusal(self.node, request.headers(), failure)).boxed()
     }
 }
 
@@ -132,8 +138,9 @@ pub struct Session {
 }
 
 impl Session {
-    /// Handles one request.
-    pub async fn respond(&self, mut request: hyper::Request<Incoming>) -> Response {
+    /// Handles one request. The future is boxed, so that it is not copied on its way to hyper, and so
+    /// that an idle connection does not hold its memory.
+    pub fn respond(&self, mut request: hyper::Request<Incoming>) -> BoxFuture<'_, Response> {
         name_host(&mut request);
         if let Some(from) = self.from {
             request.extensions_mut().insert(from);
@@ -147,10 +154,19 @@ impl Session {
         }
 
         if self.needs_tls {
-            crate::http::refusal(self.server.node, request.headers(), tls_required(&request))
+            self.reject(&request, tls_required(&request))
         } else {
-            self.server.respond(request, self.is_surplus).await
+            self.server.respond(request, self.is_surplus)
         }
+    }
+
+    /// Responds with an error, without routing the request.
+    pub fn reject(
+        &self,
+        request: &hyper::Request<Incoming>,
+        failure: Failure,
+    ) -> BoxFuture<'static, Response> {
+        ready(crate::http::refusal(self.server.node, request.headers(), failure)).boxed()
     }
 
     /// Returns true if the connection closes after its first response.

@@ -157,6 +157,7 @@ impl Holders {
     /// Stops all blocks for good, and gives them back if the group responds in time.
     pub async fn close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
+        self.expedite();
         self.requested.notify_one();
         if !self.wait_until(|| self.slots.read().is_empty()).await {
             tracing::warn!(group = self.group.name(), "cannot close the blocks of fast grants");

@@ -4,19 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ratequeue_limiter::{Command, Report, SyncBlocks};
-use ratequeue_raft::SubmitError;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use ratequeue_limiter::{Command, Report, ResourceName, State, SyncBlocks};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Holders, Slot, now_us};
 
 /// The shortest time between two reports.
 const INTERVAL_MIN: Duration = Duration::from_millis(5);
-/// The time between the reports of a busy node, while no request needs one. An entry costs as much CPU
-/// time as dozens of settles.
-const INTERVAL_BUSY: Duration = Duration::from_millis(20);
-/// A node is busy if a report has this many settles.
-const BUSY_SETTLES: usize = 16;
+/// The time between reports that only settle permits, while no request needs one. An entry costs as
+/// much CPU time as dozens of settles.
+const INTERVAL_BATCH: Duration = Duration::from_millis(20);
 /// Reports stay frequent for this long after a request has needed one.
 const EXPEDITED_FOR: Duration = Duration::from_millis(100);
 /// The longest time between two checks for blocks that have aged.
@@ -25,33 +22,24 @@ const INTERVAL_MAX: Duration = Duration::from_millis(100);
 impl Holders {
     /// Sends one report at a time. Runs forever.
     pub async fn sync(&self) {
-        let mut expedited_until = Instant::now();
+        let (mut batch_until, mut expedited_until) = (Instant::now(), Instant::now());
         for round in 0_usize.. {
             let (started, applied) = (Instant::now(), self.group.applied_index());
             let failures = self.failures.lock().count();
             let report = self.report(round, failures);
             self.followed.notify_waiters();
-            let is_busy = report.sync.settles.len() >= BUSY_SETTLES && !report.is_half_full();
             if report.sync.items() == 0 {
                 self.failures.lock().reset();
                 self.wait_for_news(applied).await;
-            } else if let Err(error) = self.submit(report.sync).await {
-                // The holders keep their permits until the replica shows them, so the next report
-                // repeats the start of this one.
-                let warning = self.failures.lock().record(Instant::now());
-                if let Some(for_s) = warning {
-                    let group = self.group.name();
-                    tracing::warn!(group, for_s, %error, "cannot settle fast grants");
+            } else if report.can_wait() && (expedited_until..batch_until).contains(&started) {
+                // The holders keep their permits, so a later report includes these.
+                if self.is_needed_before(batch_until, applied).await {
+                    expedited_until = Instant::now() + EXPEDITED_FOR;
+                    continue;
                 }
-                sleep(INTERVAL_MAX).await;
             } else {
-                self.failures.lock().reset();
-            }
-            if is_busy
-                && expedited_until <= started
-                && timeout_at(started + INTERVAL_BUSY, self.needed.notified()).await.is_ok()
-            {
-                expedited_until = Instant::now() + EXPEDITED_FOR;
+                batch_until = started + INTERVAL_BATCH;
+                self.submit(report.sync).await;
             }
             if started.elapsed() < INTERVAL_MIN {
                 sleep_until(started + INTERVAL_MIN).await;
@@ -88,9 +76,49 @@ impl Holders {
         self.group.address_of(self.id.node).is_some()
     }
 
-    async fn submit(&self, report: SyncBlocks) -> Result<(), SubmitError> {
-        let applied = self.group.submit(Command::SyncBlocks(report)).await?;
-        self.group.wait_applied(applied.index).await
+    async fn submit(&self, report: SyncBlocks) {
+        let submitted = async {
+            let applied = self.group.submit(Command::SyncBlocks(report)).await?;
+            self.group.wait_applied(applied.index).await
+        };
+        let Err(error) = submitted.await else { return self.failures.lock().reset() };
+        // The holders keep their permits until the replica shows them, so the next report repeats
+        // the start of this one.
+        let warning = self.failures.lock().record(Instant::now());
+        if let Some(for_s) = warning {
+            tracing::warn!(group = self.group.name(), for_s, %error, "cannot settle fast grants");
+        }
+        sleep(INTERVAL_MAX).await;
+    }
+
+    /// Returns true when a request needs a report. Returns false at the deadline, or at an entry after
+    /// `applied`, which may recall a block.
+    async fn is_needed_before(&self, deadline: Instant, applied: Option<u64>) -> bool {
+        tokio::select! {
+            biased;
+            () = self.needed.notified() => true,
+            () = self.group.wait_until(|_, index| index > applied) => false,
+            () = sleep_until(deadline) => false,
+        }
+    }
+
+    /// Settles the permits granted so far, of one resource or of all, so that a read includes them.
+    /// Waits no longer than their batch would.
+    pub async fn flush(&self, resource: Option<&ResourceName>) {
+        let last_of = |slot: &Arc<Slot>| slot.holder.lock().last_unsettled();
+        let permits: Vec<_> = match resource {
+            Some(resource) => {
+                self.slots.read().get(resource).and_then(last_of).into_iter().collect()
+            }
+            None => self.slots.read().values().filter_map(last_of).collect(),
+        };
+        let is_settled =
+            |state: &State| permits.iter().all(|id| state.pending_permit(*id).is_none());
+        if !self.group.read(is_settled) {
+            self.expedite();
+            let settled = self.group.wait_until(|state, _| is_settled(state));
+            let _ = Box::pin(timeout(INTERVAL_BATCH, settled)).await;
+        }
     }
 
     /// Waits for a request, or for an entry after `applied`, which may recall a block.

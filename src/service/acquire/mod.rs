@@ -40,7 +40,7 @@ use super::{RequestContext, Service};
 use crate::auth::KeySlot;
 use crate::node::overload::SLICE_ITEMS;
 pub(super) use deliver::REFRESHES_MAX;
-use pending::{Indexed, catch_up};
+use pending::{Indexed, PendingItem, catch_up};
 use quotas::QuotaReader;
 use start::{InFlight, Start, Submitted};
 use turn::Admission;
@@ -71,34 +71,38 @@ impl Service {
     /// # Errors
     /// The acquire was rejected, or its group is unavailable.
     pub async fn acquire(&self, item: &AcquireItem) -> Attempt<Acquired> {
-        let mut admission = self.take_turn(slice::from_ref(item)).await;
-        // Step 3 is boxed to keep the future of an immediate grant small.
-        let pending = match self.start(item, &admission) {
-            Start::Done(pending) => pending,
-            Start::Local(member, group) => {
-                let submitted = item.submit(member, group).await;
-                self.count_decisions(&admission, [&submitted]);
-                match submitted {
-                    Submitted::Granted(pending) => pending,
-                    Submitted::Rejected(guard) => {
-                        Box::pin(self.give_way(item)).await;
-                        admission.end();
-                        Box::pin(self.await_grant(item, Some(guard))).await
-                    }
-                    Submitted::Unfinished(guard) => {
-                        admission.end();
-                        Box::pin(self.await_grant(item, guard)).await
-                    }
-                }
-            }
-            Start::Unrouted => Box::pin(self.await_routed(item, &mut admission)).await,
-        };
-        admission.end();
-        let mut results = [(0, pending)];
+        let mut results = [(0, self.decide(item).await)];
         catch_up(&results).await;
         self.refresh_stale(slice::from_ref(item), &mut results).await;
         let [(_, pending)] = results;
         self.deliver(item, pending, &mut QuotaReader::default())
+    }
+
+    /// Steps 0 to 3 of a single acquire. Step 3 is boxed to keep the future of an immediate grant small.
+    async fn decide(&self, item: &AcquireItem) -> PendingItem {
+        let mut admission = self.take_turn(slice::from_ref(item)).await;
+        let local = match self.start(item, &admission) {
+            Start::Done(pending) => return pending,
+            Start::Local(member, group) => Some((member, group)),
+            Start::Unrouted => None,
+        };
+        let Some((member, group)) = local else {
+            return Box::pin(self.await_routed(item, &mut admission)).await;
+        };
+        let (guard, is_rejected) = {
+            let submitted = item.submit(member, group).await;
+            self.count_decisions(&admission, [&submitted]);
+            match submitted {
+                Submitted::Granted(pending) => return pending,
+                Submitted::Rejected(guard) => (Some(guard), true),
+                Submitted::Unfinished(guard) => (guard, false),
+            }
+        };
+        if is_rejected {
+            Box::pin(self.give_way(item)).await;
+        }
+        admission.end();
+        Box::pin(self.await_grant(item, guard)).await
     }
 
     /// As [`Service::acquire`] for each item. Calls `respond` with each item's position and result, in

@@ -32,6 +32,8 @@ pub async fn open(
     if after.is_some_and(is_ahead) {
         // Either this node lags behind the client's last node, or the position is from another log.
         group.read_barrier().await?;
+    } else if after.is_none() {
+        group.refresh().await;
     }
     match after {
         Some(after) if is_ahead(after) => {

@@ -94,6 +94,9 @@ impl Metrics {
 
 impl Sources<'_> {
     fn expose(&self, listings: &mut [Listing; 2]) -> Exposition {
+        for group in self.cluster.iter().flat_map(|cluster| cluster.groups) {
+            self.stats.refresh(group);
+        }
         let mut out = Exposition::default();
         out.set(&table::BUILD_INFO, &[env!("CARGO_PKG_VERSION"), self.region], 1.0);
         process::expose(&mut out);

@@ -8,8 +8,8 @@ use ratequeue_limiter::{
 };
 
 use super::activity::{Activity, Counts, RECENT_S, Tally};
+use super::gaps::Gaps;
 use super::history::History;
-use super::lag::Lag;
 use super::lanes::GrantedIn;
 use super::pinned::Pinned;
 use super::usage::Used;
@@ -35,15 +35,13 @@ pub(super) struct Activities {
     /// Counted while resources were not listed. It never decreases when the list changes.
     pub(super) unlisted: Tally,
     /// Number of times that events left the journal before they were counted.
-    pub(super) gaps: u64,
+    pub(super) missed: u64,
+    /// The log index up to which events are counted, once counting has begun.
+    pub(super) counted_to: Option<u64>,
     /// Leader changes since the node started.
     pub(super) leader_changes: u64,
     pub(super) history: History,
-    pub(super) lag: Lag,
-    /// The seconds before this one lack events, and are not sampled.
-    pub(super) gap_until: u64,
-    /// The second in which sampling last started or resumed.
-    pub(super) skipped_until: u64,
+    pub(super) gaps: Gaps,
     /// The second in which the history was last maintained.
     maintained_s: u64,
     /// The sum over all resources.
@@ -79,12 +77,6 @@ impl Activities {
             self.listed = self.listed.saturating_sub(1);
         }
         self.history.retire(name);
-    }
-
-    /// Returns the second in which an event of the second `decided` counts. If that was already
-    /// sampled, the event moves to `unsampled`. An event of a gap stays there, or it would be a spike.
-    pub(super) fn counted_in(&self, decided: u64, unsampled: u64) -> u64 {
-        if decided < self.gap_until { decided } else { decided.max(unsampled) }
     }
 
     /// Counts an event of a tracked resource. `is_counted` also updates the exported counters.
@@ -342,13 +334,6 @@ mod tests {
 
     fn chosen(activities: &mut Activities, max: usize, second: u64) -> Vec<String> {
         activities.choose(max, second).into_keys().map(|name| name.to_string()).collect()
-    }
-
-    #[test]
-    fn a_delayed_event_moves_to_the_next_sample_unless_it_belongs_to_a_gap() {
-        let activities = Activities { gap_until: 5, ..Activities::default() };
-        assert_eq!([4, 5, 6].map(|decided| activities.counted_in(decided, 5)), [4, 5, 6]);
-        assert_eq!([4, 5, 6].map(|decided| activities.counted_in(decided, 6)), [4, 6, 6]);
     }
 
     #[test]

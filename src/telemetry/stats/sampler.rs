@@ -1,4 +1,4 @@
-//! Adds each finished second to the time series, unless the node has missed a part of it.
+//! Adds each finished second to the time series, unless it is a [gap](super::gaps).
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -6,13 +6,9 @@ use std::time::{Duration, Instant};
 use ratequeue_limiter::ResourceUsage;
 use ratequeue_raft::Group;
 
-use super::lag::LATE;
+use super::gaps::LATE;
 use super::{CHUNK, Stats};
 
-/// Delay before a finished second is sampled, so that its events have been counted.
-const SAMPLED_AFTER: Duration = Duration::from_millis(250);
-/// Maximum number of finished seconds that a single node samples late. A longer stall is a gap.
-const OVERDUE_MAX_S: u64 = 3;
 /// The pause after a failed read barrier.
 const BARRIER_PAUSE: Duration = Duration::from_millis(50);
 
@@ -27,20 +23,14 @@ impl Stats {
         self.skip_to_now(groups);
         if !is_alone(groups) {
             for group in groups.into_iter().filter(|group| !group.is_new()) {
-                self.of(group.name(), |activities| activities.gap_until = self.second() + 1);
+                self.of(group.name(), |activities| activities.gaps.miss_events(self.times()));
             }
         }
         let sampling = async {
             loop {
-                let next = self.sampled.load(Ordering::Relaxed) + 1;
-                let due = self.start + Duration::from_secs(next) + SAMPLED_AFTER;
-                tokio::time::sleep_until(due.into()).await;
-                // After a stall, a sample would run before the entries that the node missed.
-                if due.elapsed() >= LATE && !is_alone(groups) {
-                    self.skip_to_now(groups);
-                } else {
-                    self.sample_until(groups, next);
-                }
+                let times = self.times();
+                tokio::time::sleep_until(times.due().into()).await;
+                self.sample_until(groups, times.unsampled + 1);
             }
         };
         tokio::join!(sampling, self.catch_up(region), self.catch_up(global));
@@ -53,20 +43,15 @@ impl Stats {
         }
     }
 
-    /// Returns true if the process has not run for several seconds.
-    pub(super) fn is_stalled(&self) -> bool {
-        self.second() > self.sampled.load(Ordering::Relaxed) + OVERDUE_MAX_S
-    }
-
     /// Finds out when a node that is behind has caught up. Runs forever.
     async fn catch_up(&self, group: &Group) {
         loop {
             let fell_behind = self.fell_behind.notified();
-            if !self.of(group.name(), |activities| activities.lag.is_behind()) {
+            if !self.of(group.name(), |activities| activities.gaps.is_behind()) {
                 fell_behind.await;
             } else if group.read_barrier().await.is_ok() {
                 let applied = group.applied_index().unwrap_or_default();
-                self.of(group.name(), |activities| activities.lag.catch_up(applied));
+                self.of(group.name(), |activities| activities.gaps.catch_up(applied));
             } else {
                 tokio::time::sleep(BARRIER_PAUSE).await;
             }
@@ -74,22 +59,24 @@ impl Stats {
     }
 
     fn skip_to_now(&self, groups: [&Group; 2]) {
-        let second = self.second();
+        let times = self.times();
         for group in groups {
             self.of(group.name(), |activities| {
-                activities.skipped_until = second;
-                activities.lag.fall_behind();
-                activities.maintain_history(second, self.start_s);
+                activities.gaps.skip(times);
+                activities.maintain_history(times.second(), self.start_s);
             });
         }
-        self.sampled.store(second, Ordering::Relaxed);
+        self.sampled.store(times.second(), Ordering::Relaxed);
         self.fell_behind.notify_waiters();
     }
 
     fn sample_until(&self, groups: [&Group; 2], end: u64) {
-        let _sampling = self.sampling.lock();
-        if self.is_stalled() {
+        let turn = self.turn.lock();
+        if self.times().must_skip(is_alone(groups)) {
             self.skip_to_now(groups);
+        }
+        for group in groups {
+            self.count_journal(group, &turn);
         }
         for second in self.sampled.load(Ordering::Relaxed)..end {
             groups.iter().for_each(|group| self.sample_group(group, second));
@@ -104,10 +91,9 @@ impl Stats {
         let names = self.of(group.name(), |activities| {
             activities.maintain_history(second, self.start_s);
             if may_miss_entries {
-                activities.lag.fall_behind();
+                activities.gaps.fall_behind();
             }
-            let is_gap = activities.lag.is_behind() || second < activities.gap_until;
-            (!is_gap).then(|| activities.history.names())
+            (!activities.gaps.is_gap(second)).then(|| activities.history.names())
         });
         let Some(names) = names else { return self.fell_behind.notify_waiters() };
 
