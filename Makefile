@@ -379,6 +379,7 @@ bench-storage: release-build ## Time acquires while a checkpoint is rewritten, a
 	scripts/bench/rewrite.py --binary target/release/ratequeue
 	RATEQUEUE_BIN=target/release/ratequeue PYTHONPATH=tests/testnet python3 -B tests/aging/sizes.py 1000 100000
 
-bench-full: ## Compare the binary of `make dist` with Redis and etcd (over half an hour)
+bench-full: release-build ## Compare the release build and the binary of `make dist` with Redis and etcd (about an hour)
 	scripts/setup.sh bench
-	program=$$(scripts/dist/program.sh) && scripts/bench/compare.py --binary "$$program" --etcd --rounds 5
+	program=$$(scripts/dist/program.sh) && \
+	  scripts/bench/compare.py --binary target/release/ratequeue --packaged "$$program" --etcd --rounds 5

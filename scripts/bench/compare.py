@@ -17,7 +17,7 @@ import statistics
 import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
@@ -52,6 +52,12 @@ class Column:
 
     connections: int
     has_slow_fsync: bool = False
+    per_s: int | None = None
+    """A fixed rate. Without one, each connection sends as fast as it can."""
+
+    def __str__(self) -> str:
+        load = f"Every {1000 // self.per_s} ms" if self.per_s else f"{self.connections} without pauses"
+        return load + ", slower fsync" * self.has_slow_fsync
 
 
 @dataclass(frozen=True)
@@ -71,9 +77,12 @@ COMMITTED = (Row("Committed"), Row("Committed, with a key", has_key=True))
 BATCHES = (Row("Batches of 64", "batch"), Row("Batches of 64, with a key", "batch", has_key=True))
 FAST = (Row("Fast"), Row("Fast, with a key", has_key=True))
 ETCD = Row("etcd, three nodes", "etcd")
-BASELINES = {row: Row(f"{row.name}, baseline", has_key=True) for row in (COMMITTED[1], FAST[1])}
+FOLLOWER = Row("Committed, with a key, at a follower", has_key=True)
+BASELINES = {row: replace(row, name=f"{row.name}, baseline") for row in (COMMITTED[1], FOLLOWER, FAST[1])}
+PACKAGED = {row: replace(row, name=f"{row.name}, packaged") for row in (COMMITTED[1], FAST[1])}
 ONE, SLOW, MANY = Column(1), Column(1, has_slow_fsync=True), Column(64)
 MANY_SLOW = Column(64, has_slow_fsync=True)
+SPACED = Column(1, per_s=200)
 
 Start = Callable[[], contextlib.AbstractContextManager[systems.Server]]
 
@@ -95,6 +104,7 @@ class Samples:
 def sample(binary: Path, server: systems.Server, row: Row, column: Column, seconds: float) -> Sample:
     flags = ["--url", server.url, "--call", row.call, "--resource", "bench", "--connections", column.connections]
     flags += ["--time", f"{seconds * 1000:.0f}ms", "--warm-up", f"{WARM_UP_S * 1000:.0f}ms"]
+    flags += ["--rate", column.per_s] if column.per_s else []
     before = server.cpu_s()
     report = servers.load(binary, *flags, *(["--idempotency-keys"] if row.has_key else []))
     cpu_s = server.cpu_s() - before
@@ -104,20 +114,17 @@ def sample(binary: Path, server: systems.Server, row: Row, column: Column, secon
     return Sample(latency["p50"] / 1000, latency["p99"] / 1000, per_s, 1e6 * cpu_s / (per_s * (seconds + WARM_UP_S)))
 
 
-def plan_rows(binary: Path, baseline: Path | None, has_etcd: bool) -> list[tuple[Row, Start]]:
-    committed, fast = (partial(systems.ratequeue, binary, grants) for grants in ("committed", "fast"))
+def plan_rows(binary: Path, baseline: Path | None, packaged: Path | None, has_etcd: bool) -> list[tuple[Row, Start]]:
     plan: list[tuple[Row, Start]] = [
         (NULL, partial(systems.null, binary)),
         (REDIS, partial(systems.redis, 0)),
         (REDIS_THREE, partial(systems.redis, 2)),
-        *((row, committed) for row in COMMITTED),
-        *((row, fast) for row in FAST),
-        *((row, committed) for row in BATCHES),
     ]
-    for (own, row), grants in zip(BASELINES.items(), ("committed", "fast"), strict=True):
-        if baseline:
-            after = [each for each, _ in plan].index(own) + 1
-            plan.insert(after, (row, partial(systems.ratequeue, baseline.resolve(), grants)))
+    for row in (*COMMITTED, FOLLOWER, *FAST, *BATCHES):
+        grants = "fast" if row in FAST else "committed"
+        for own, build in ((row, binary), (BASELINES.get(row), baseline), (PACKAGED.get(row), packaged)):
+            if own and build:
+                plan.append((own, partial(systems.ratequeue, build.resolve(), grants, row == FOLLOWER)))
     return [*plan, (ETCD, partial(systems.etcd, binary))] if has_etcd else plan
 
 
@@ -127,10 +134,12 @@ def measure_speed(binary: Path, plan: list[tuple[Row, Start]], rounds: int, seco
         print(f"round {number + 1} of {rounds}", file=sys.stderr)
         for row, start in plan:
             with start() as server:
+                # First, so that the state that the other loads leave does not count as its cost.
+                samples.rounds[row, SPACED].append(sample(binary, server, row, SPACED, seconds * 2))
                 for column in (ONE, MANY):
                     samples.rounds[row, column].append(sample(binary, server, row, column, seconds))
-            # etcd does not call fsync through libc.
-            if row == ETCD or systems.is_static(binary):
+            # These do not call fsync through a shared libc.
+            if row in (ETCD, *PACKAGED.values()) or systems.is_static(binary):
                 continue
             with systems.slower_fsync(), start() as server:
                 samples.rounds[row, SLOW].append(sample(binary, server, row, SLOW, seconds / 2))
@@ -144,6 +153,7 @@ def print_speed(samples: Samples) -> None:
         rates = [each.per_s for each in samples.rounds[row, MANY]]
         return [
             row.name,
+            f"{median(SPACED, 'p50_ms'):.2f} / {median(SPACED, 'p99_ms'):.2f} / {median(SPACED, 'cpu_us') / 1000:.2f}",
             f"{median(ONE, 'p50_ms'):.3f} / {median(ONE, 'p99_ms'):.2f}",
             f"{median(SLOW, 'p50_ms'):.3f}" if (row, SLOW) in samples.rounds else "",
             f"{median(MANY, 'per_s'):,.0f} ({min(rates):,.0f} to {max(rates):,.0f})",
@@ -152,7 +162,7 @@ def print_speed(samples: Samples) -> None:
             f"{median(MANY, 'cpu_us'):.1f}",
         ]
 
-    header = ["System", "1 connection: p50 / p99, ms", "With slower fsync: p50, ms"]
+    header = ["System", "Every 5 ms: p50 / p99 / CPU, ms", "1 connection: p50 / p99, ms", "With slower fsync: p50, ms"]
     header += ["64 connections: decisions/s", "With slower fsync", "Of null", "Server CPU, us"]
     print_table(header, [cells(row) for row, column in list(samples.rounds) if column == ONE])
     for own, row in BASELINES.items():
@@ -162,11 +172,12 @@ def print_speed(samples: Samples) -> None:
 
 def print_baseline(samples: Samples, own: Row, baseline: Row) -> None:
     def cells(column: Column) -> list[str]:
-        ratios = [samples.ratio(figure, (own, column), (baseline, column)) for figure in ("p50_ms", "cpu_us", "per_s")]
+        figures = ("p50_ms", "p99_ms", "cpu_us", "per_s")
+        ratios = [samples.ratio(figure, (own, column), (baseline, column)) for figure in figures]
         ratios += [samples.ratio("per_s", (row, column), (REDIS_THREE, column)) for row in (own, baseline)]
-        return [f"{column.connections}{', slower fsync' * column.has_slow_fsync}", *(f"{each:.2f}" for each in ratios)]
+        return [str(column), *(f"{each:.2f}" for each in ratios)]
 
-    header = [f"{own.name}: connections", "p50 / baseline's", "CPU / baseline's", "Rate / baseline's"]
+    header = [own.name, "p50 / baseline's", "p99 / baseline's", "CPU / baseline's", "Rate / baseline's"]
     header += ["Rate / replicated Redis's", "The same for the baseline"]
     print_table(header, [cells(column) for row, column in list(samples.rounds) if row == own])
 
@@ -187,6 +198,8 @@ def speed_targets(samples: Samples) -> Iterator[Target]:
         if (row, MANY_SLOW) in samples.rounds:
             yield rate(row, REDIS_THREE, 2, MANY_SLOW)
         yield median(f"p50 relative to {REDIS_THREE.name}", (row, ONE), (REDIS_THREE, ONE), 1)
+    if (PACKAGED[COMMITTED[1]], MANY) in samples.rounds:
+        yield rate(PACKAGED[COMMITTED[1]], REDIS_THREE, 1)
     for row in BATCHES:
         yield rate(row, NULL, 3)
     for row in FAST:
@@ -216,6 +229,7 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", type=Path, required=True, help="a release build; a static one skips the slow fsync")
     parser.add_argument("--baseline", type=Path, help="another build to measure in the same rounds")
+    parser.add_argument("--packaged", type=Path, help="the profile-guided build to measure in the same rounds")
     parser.add_argument("--etcd", action="store_true", help="also measure a put on three etcd nodes")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=1.5, help="duration of one measurement")
@@ -242,7 +256,8 @@ def main() -> None:
         node = stack.enter_context(idle_memory.idle_node(binary)) if "memory" in args.only else None
         if "speed" in args.only:
             print(f"Redis {systems.prefer_redis_8()}")
-            samples = measure_speed(binary, plan_rows(binary, args.baseline, args.etcd), args.rounds, args.seconds)
+            plan = plan_rows(binary, args.baseline, args.packaged, args.etcd)
+            samples = measure_speed(binary, plan, args.rounds, args.seconds)
             print(f"fdatasync: p50 {statistics.median(peers.sync_us()):.0f} us\n")
             print_speed(samples)
             targets += speed_targets(samples)

@@ -68,12 +68,15 @@ def null(binary: Path) -> Iterator[Server]:
 
 
 @contextlib.contextmanager
-def ratequeue(binary: Path, grants: str) -> Iterator[Server]:
-    """Runs three nodes with the resource `bench`, whose rate limit is never reached. Yields the leader."""
+def ratequeue(binary: Path, grants: str, via_follower: bool = False) -> Iterator[Server]:
+    """Runs three nodes with the resource `bench`, whose rate limit is never reached. Yields one of them."""
     with clusters.cluster(binary) as cluster:
         limits = {"rate": {"kind": "rate", "algorithm": "token_bucket", "quota": 10**9, "window_ms": 1_000}}
-        put_resource(f"http://{cluster.places[0]}", "bench", {"limits": limits, "grants": grants})
-        yield Server(str(cluster.leader()[1]), [cluster.pid])
+        leader = str(cluster.leader()[1])
+        # Through a follower, this would make it count as one with clients for the first seconds.
+        put_resource(leader, "bench", {"limits": limits, "grants": grants})
+        follower = next(url for place in cluster.places if (url := f"http://{place}") != leader)
+        yield Server(follower if via_follower else leader, [cluster.pid])
 
 
 @contextlib.contextmanager
