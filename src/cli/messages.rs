@@ -136,7 +136,7 @@ fn advice(problem: &Problem) -> Option<&'static str> {
     } else if is_blocked(problem) {
         Some("Use --wait with a time above zero, such as 30s, to wait in the queue.")
     } else if code == Unauthenticated {
-        Some("Pass a key with --api-key or RATEQUEUE_API_KEY.")
+        Some("Pass a valid key with --api-key or RATEQUEUE_API_KEY.")
     } else {
         None
     }
