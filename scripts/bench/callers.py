@@ -102,6 +102,7 @@ class Caller:
 @dataclass(frozen=True)
 class Sample:
     p50_ms: float
+    p99_ms: float
     whole_ms: float
     cpu_ms: float
     fast_percent: float
@@ -188,7 +189,7 @@ def create_preset(binary: Path, url: str, name: str, *flags: str) -> None:
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
-def measure_latency(binary: Path, rounds: int) -> Samples:
+def measure_latency(binary: Path, rounds: int, baseline: Caller | None) -> Samples:
     samples: Samples = defaultdict(list)
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(clusters.cluster(binary))
@@ -200,7 +201,7 @@ def measure_latency(binary: Path, rounds: int) -> Samples:
             str(stack.enter_context(peers.redis()).leader()[1]),
         )
         workers = {}
-        for caller in CALLERS:
+        for caller in (*CALLERS, baseline) if baseline else CALLERS:
             for mode in caller.modes:
                 url = redis if mode == "redis" else leader if caller in (SOCKET, NODE_HTTP) else ",".join(urls)
                 variables = BACKGROUND if mode == "background" else {}
@@ -219,8 +220,9 @@ def measure_latency(binary: Path, rounds: int) -> Samples:
                     1000 * statistics.median(turn["whole_calls"]),
                     1000 * turn["cpu"] / CALLS,
                 )
+                p99_ms = 1000 * statistics.quantiles(turn["latencies"], n=100)[-1]
                 if number:
-                    samples[row].append(Sample(p50_ms, whole_ms, cpu_ms, 100 * turn["fast"] / CALLS))
+                    samples[row].append(Sample(p50_ms, p99_ms, whole_ms, cpu_ms, 100 * turn["fast"] / CALLS))
     return samples
 
 
@@ -232,6 +234,7 @@ def print_latency(samples: Samples) -> None:
             caller.name,
             MODE_NAMES.get(mode, mode.capitalize()),
             f"{statistics.median(latencies):.2f} ({min(latencies):.2f} to {max(latencies):.2f})",
+            f"{statistics.median(each.p99_ms for each in rounds):.2f}",
             f"{statistics.median(each.whole_ms for each in rounds):.2f}",
             f"{statistics.median(each.cpu_ms for each in rounds):.2f}",
             f"{statistics.mean(each.fast_percent for each in rounds):.0f} %" if mode == "fast" else "",
@@ -241,6 +244,7 @@ def print_latency(samples: Samples) -> None:
         "Caller",
         "Grants",
         "Acquire, ms",
+        "Its p99, ms",
         "Whole call, ms",
         "Client CPU per lease, ms",
         "Fast grants",
@@ -248,7 +252,7 @@ def print_latency(samples: Samples) -> None:
     print_table(header, [cells(*row) for row in samples])
 
 
-def latency_targets(samples: Samples) -> Iterator[Target]:
+def latency_targets(samples: Samples, baseline: Caller | None) -> Iterator[Target]:
     def ratio(figure: str, own: tuple[Caller, str], other: tuple[Caller, str], most: float) -> Target:
         pairs = zip(samples[own], samples[other], strict=True)
         value = statistics.median(getattr(a, figure) / getattr(b, figure) for a, b in pairs)
@@ -259,7 +263,9 @@ def latency_targets(samples: Samples) -> Iterator[Target]:
         yield ratio("p50_ms", (caller, "fast"), (peer, "redis"), 1)
         yield ratio("cpu_ms", (caller, "fast"), (peer, "redis"), 1)
         yield ratio("p50_ms", (caller, "committed"), (SOCKET, "committed"), 1.25)
-    yield ratio("p50_ms", (TYPESCRIPT, "fast"), (NODE_HTTP, "fast"), 1.15)
+    yield ratio("p50_ms", (TYPESCRIPT, "fast"), (FLEXIBLE, "redis"), 1.2)
+    if baseline:
+        yield ratio("cpu_ms", (TYPESCRIPT, "fast"), (baseline, "fast"), 0.65)
 
 
 def distance_targets(binary: Path, rounds: int) -> Iterator[Target]:
@@ -393,6 +399,7 @@ def backlog_targets(binary: Path, caller: Caller, waiters: int) -> Iterator[Targ
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", type=Path, required=True, help="a release build")
+    parser.add_argument("--baseline", type=Path, help="the built sdk/typescript of 0.6.0, to time in the same rounds")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--waiters", type=int, default=WAITERS)
     parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS)
@@ -415,9 +422,11 @@ def main() -> None:
 
     targets: list[Target] = []
     if "latency" in args.only:
-        samples = measure_latency(binary, args.rounds)
+        command = args.baseline and ("node", args.baseline / "build/bench/caller.js", "client")
+        baseline = Caller("TypeScript, baseline", command) if command else None
+        samples = measure_latency(binary, args.rounds, baseline)
         print_latency(samples)
-        targets += latency_targets(samples)
+        targets += latency_targets(samples, baseline)
     if "distance" in args.only:
         if os.geteuid() == 0:
             targets += distance_targets(binary, args.rounds)
