@@ -33,6 +33,7 @@ EXTERNAL = {
     *("CrashLoopBackOff", "LoadBalancer", "OnDelete", "--previous", "--volumes"),
     *("GET /v1/models", "previous_response_id", "inference_geo", "--parallel"),
     *("--library", "--schema-mappings"),
+    *("PerformanceObserver", "NODE_DEBUG"),
     "remove_member",
 }
 
