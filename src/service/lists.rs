@@ -55,6 +55,7 @@ impl Service {
             |answer| if let PeerAnswer::Resources(page) = answer { Some(page) } else { None };
         let mut parts = ask_other_regions(member, &call, page).await;
 
+        member.region.refresh().await;
         let groups = member.groups().map(Group::clone);
         let read = move || {
             let part = |group: Group| (Some(resources_of(&group, &query)), group.name().to_owned());
@@ -82,6 +83,7 @@ impl Service {
             parts = ask_other_regions(member, &PeerCall::Templates(query.clone()), page).await;
         }
 
+        member.region.refresh().await;
         let groups = member.groups().map(Group::clone);
         let read = move || {
             let part = |group: Group| (Some(templates_of(&group, &query)), group.name().to_owned());
@@ -97,6 +99,7 @@ impl Service {
     /// Too many lists are queued.
     pub async fn region_resources(&self, query: ResourceQuery) -> Result<RegionPage, ServiceError> {
         let region = self.node.joined_member()?.region.clone();
+        region.refresh().await;
         Ok(self.node.lists.run(move || resources_of(&region, &query)).await?)
     }
 
@@ -109,6 +112,7 @@ impl Service {
         query: PageQuery,
     ) -> Result<RegionPage<TemplateView>, ServiceError> {
         let region = self.node.joined_member()?.region.clone();
+        region.refresh().await;
         Ok(self.node.lists.run(move || templates_of(&region, &query)).await?)
     }
 }

@@ -66,6 +66,7 @@ impl Service {
         let member = self.node.joined_member()?;
         let both = member.groups().map(Group::clone).to_vec();
         let read = async |groups: Vec<Group>| {
+            member.region.refresh().await;
             let (node, query) = (Arc::clone(&self.node), query.clone());
             let read = move || {
                 let heads = heads_of(&groups, &query.range);

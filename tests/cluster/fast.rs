@@ -3,6 +3,8 @@
 //! The holder is the node that grants from a block of reserved capacity. It settles each grant
 //! afterwards, which records the grant in the log.
 
+use std::time::{Duration, Instant};
+
 use serde_json::json;
 
 use crate::cluster::{Cluster, GLOBAL, stdout};
@@ -84,6 +86,23 @@ async fn assert_grants_nothing(cluster: &Cluster, holder: u64) {
     cluster.node(holder).signal(rustix::process::Signal::CONT);
     let response = cluster.at(holder).post("/v1/resources/r/acquire", json!({})).await;
     assert!(!response.is_success(), "{}", response.body);
+}
+
+/// As behind a round-robin balancer. A release that waited for a batch would take about 20 ms.
+#[tokio::test]
+async fn timed_releases_at_another_node_do_not_wait_for_a_batch_of_settles() {
+    let _machine = MachineLock::alone();
+    let (cluster, leader, follower) = fast_cluster().await;
+    let (holder, other) = (cluster.at(leader), cluster.at(follower));
+    let mut times = Vec::new();
+    for _ in 0..61 {
+        let lease = holder.granted_fast("r", json!({})).await;
+        let since = Instant::now();
+        other.release(&lease.id()).await.is(200);
+        times.push(since.elapsed());
+    }
+    times.sort();
+    assert!(times[30] < Duration::from_millis(14), "{times:?}");
 }
 
 #[tokio::test]

@@ -250,3 +250,26 @@ async fn long_polls_at_followers_survive_a_failover() {
     cluster.at(followers[0]).release(&held).await.is(200);
     second.granted().await;
 }
+
+/// Lists are read from the local replica, whose commit notice the leader may be holding back.
+#[tokio::test]
+async fn timed_a_follower_without_clients_lists_what_was_just_written() {
+    let _machine = MachineLock::alone();
+    let cluster = Cluster::formed(3).await;
+    let (leader, follower) =
+        (cluster.at(cluster.leader().await), cluster.at(cluster.follower().await));
+    let mut stale = 0;
+    for name in (0..10).map(|n| format!("listed-{n}")) {
+        // The previous read has made the notices prompt for a moment.
+        tokio::time::sleep(Duration::from_millis(150)).await;
+        leader.create(&name, concurrency(1)).await;
+        leader
+            .post(&format!("/v1/resources/{name}/pause"), json!({"reason": format!("for {name}")}))
+            .await
+            .is(200);
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        stale +=
+            usize::from(!follower.get("/v1/resources").await.text.contains(&format!("for {name}")));
+    }
+    assert!(stale <= 1, "{stale} of 10 lists were stale");
+}

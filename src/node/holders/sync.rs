@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ratequeue_limiter::{Command, Report, ResourceName, State, SyncBlocks};
+use ratequeue_limiter::{Command, LeaseId, Report, ResourceName, State, SyncBlocks};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Holders, Slot, now_us};
@@ -14,6 +14,8 @@ const INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// The time between reports that only settle permits, while no request needs one. An entry costs as
 /// much CPU time as dozens of settles.
 const INTERVAL_BATCH: Duration = Duration::from_millis(20);
+/// The permits of the last report that are checked for an immediate release.
+const WATCHED_MAX: usize = 16;
 /// Reports stay frequent for this long after a request has needed one.
 const EXPEDITED_FOR: Duration = Duration::from_millis(100);
 /// The longest time between two checks for blocks that have aged.
@@ -23,6 +25,7 @@ impl Holders {
     /// Sends one report at a time. Runs forever.
     pub async fn sync(&self) {
         let (mut batch_until, mut expedited_until) = (Instant::now(), Instant::now());
+        let mut settled: Vec<LeaseId> = Vec::new();
         for round in 0_usize.. {
             let (started, applied) = (Instant::now(), self.group.applied_index());
             let failures = self.failures.lock().count();
@@ -31,7 +34,10 @@ impl Holders {
             if report.sync.items() == 0 {
                 self.failures.lock().reset();
                 self.wait_for_news(applied).await;
-            } else if report.can_wait() && (expedited_until..batch_until).contains(&started) {
+            } else if report.can_wait()
+                && (expedited_until..batch_until).contains(&started)
+                && !self.has_ended(&settled)
+            {
                 // The holders keep their permits, so a later report includes these.
                 if self.is_needed_before(batch_until, applied).await {
                     expedited_until = Instant::now() + EXPEDITED_FOR;
@@ -39,6 +45,8 @@ impl Holders {
                 }
             } else {
                 batch_until = started + INTERVAL_BATCH;
+                let newest = report.sync.settles.iter().rev().take(WATCHED_MAX);
+                settled = newest.map(|settle| settle.lease).collect();
                 self.submit(report.sync).await;
             }
             if started.elapsed() < INTERVAL_MIN {
@@ -89,6 +97,12 @@ impl Holders {
             tracing::warn!(group = self.group.name(), for_s, %error, "cannot settle fast grants");
         }
         sleep(INTERVAL_MAX).await;
+    }
+
+    /// Returns true if one of these leases has ended. Right after its settle, that suggests that its
+    /// release was waiting at another node, which cannot ask for a report.
+    fn has_ended(&self, leases: &[LeaseId]) -> bool {
+        self.group.read_now(|state, now| leases.iter().any(|id| state.stage_ms(*id, now).is_none()))
     }
 
     /// Returns true when a request needs a report. Returns false at the deadline, or at an entry after
