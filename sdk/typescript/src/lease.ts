@@ -55,7 +55,8 @@ export class Lease implements AsyncDisposable {
     this.waitedMs = view.waited_ms ?? 0;
     this.degraded = releaseLocal !== undefined;
     this.fast = view.fast === true;
-    Object.defineProperty(this, READ_SIGNAL, { value: () => holder.signal });
+    // Configurable, so that a `Proxy` may return it bound.
+    Object.defineProperty(this, READ_SIGNAL, { configurable: true, value: () => holder.signal });
     Object.defineProperty(this, "signal", SIGNAL);
     this.#holder = holder;
     // A registration is slow, and most leases end before they need one.

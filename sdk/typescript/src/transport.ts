@@ -176,7 +176,9 @@ export class Transport {
       const ca = this.settings.ca.value;
       const message = this.#message(pool, call);
       const { connections } = pool;
-      const text = mayBypass(pool.agent) ? formatRequest(message, pool.authority) : undefined;
+      // A probe must not keep the process alive, which a request on an adopted connection does.
+      const text =
+        !call.isProbe && mayBypass(pool.agent) ? formatRequest(message, pool.authority) : undefined;
       // The agent bounds only its own sockets.
       if (text === undefined) connections.closeIdle();
       const connection = connections.take(ca);

@@ -82,7 +82,13 @@ describe("client", { concurrency: 4 }, () => {
     const { rq } = connect(t, url);
     await rq.resources.put("derived", ONE_SLOT);
     await using lease = await rq.acquire("derived");
-    for (const other of [{ ...lease }, new Proxy(lease, {}), Object.create(lease)])
+    const binding = new Proxy(lease, {
+      get(target, key, receiver) {
+        const value = Reflect.get(target, key, receiver);
+        return typeof value === "function" ? value.bind(target) : value;
+      },
+    });
+    for (const other of [{ ...lease }, new Proxy(lease, {}), binding, Object.create(lease)])
       assert.equal(other.signal, lease.signal);
   });
 
