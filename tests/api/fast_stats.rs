@@ -108,12 +108,7 @@ async fn timed_a_read_includes_every_earlier_grant() {
         }
         let held = before["held"].as_u64().unwrap() + 3;
         if round % 2 == 0 {
-            let listed = client.get(&format!("/v1/resources/{name}/leases")).await;
-            assert_eq!(
-                listed.is(200).body["leases"].as_array().unwrap().len() as u64,
-                held,
-                "{name}"
-            );
+            assert_eq!(client.leases(name, "held").await.len() as u64, held, "{name}");
             continue;
         }
         let after = client.stats(name).await;
