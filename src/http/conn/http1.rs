@@ -40,7 +40,7 @@ pub async fn serve(stream: ClientStream, session: Session, shutdown: impl Future
     let has_unread_body = AtomicBool::new(false);
     let service = service_fn(|request| {
         let (in_flight, has_unread_body) = (session.connection.begin_request(), &has_unread_body);
-        // With a limit of its own, hyper would copy two large arrays for each request.
+        // With `max_headers` set, hyper would copy two large arrays for each request.
         let responding = match request.headers().len() {
             ..=HEADERS_MAX => session.respond(request),
             _ => session.reject(&request, head_too_large()),
@@ -60,7 +60,7 @@ pub async fn serve(stream: ClientStream, session: Session, shutdown: impl Future
 
     let is_intact = {
         let mut serving = pin!(builder.serve_connection(TokioIo::new(&mut io), service));
-        // This polls it only when it was woken, and not at each step of a request: that takes locks.
+        // Polling the shutdown signal takes locks, so this wrapper polls it only after a wakeup.
         let mut shutdown = FuturesUnordered::from_iter([shutdown]);
         tokio::select! {
             biased;

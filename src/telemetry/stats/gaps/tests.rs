@@ -189,7 +189,7 @@ impl Node {
     }
 }
 
-/// What happened in a run, and what the node recorded of it.
+/// The log and the faults of a run, and the seconds that the node recorded.
 #[derive(Default)]
 struct Run {
     log: Vec<Entry>,
