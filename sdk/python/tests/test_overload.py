@@ -189,6 +189,28 @@ def test_a_backlog_for_connections_to_an_overloaded_node_fails_unsent(monkeypatc
         assert 0 < granted <= len(set(nodes.acquired)) < 100
 
 
+@pytest.mark.parametrize(("is_overloaded", "timeout"), [(True, 0.2), (True, None), (False, 0.2)])
+def test_the_wait_for_a_connection_to_an_overloaded_node_counts_against_the_timeout(
+    monkeypatch: pytest.MonkeyPatch, is_overloaded: bool, timeout: Any
+) -> None:
+    monkeypatch.setattr(ThreadRunner, "requests_max", 1)
+    monkeypatch.setattr(overload, "WINDOW", 600)
+
+    def is_granted(_: int) -> bool:
+        with contextlib.suppress(ratequeue.WaitTimeout), client.acquire("r", timeout=timeout):
+            return True
+        return False
+
+    with contextlib.closing(Nodes(1)) as nodes, ratequeue.Client(nodes.urls, retry_timeout=1.5) as client:
+        nodes.modes = [100]
+        for _ in range(overload.LATE_MAX * is_overloaded):
+            client._core.nodes.overload.record_late(nodes.urls[0], client._core.clock())
+        with ThreadPoolExecutor(30) as threads:
+            granted = sum(threads.map(is_granted, range(30)))
+    assert 0 < granted == len(set(nodes.acquired))
+    assert (granted < 30) == (is_overloaded and timeout is not None)
+
+
 SURGE = """
 import asyncio, sys, ratequeue, ratequeue.aio
 from concurrent.futures import ThreadPoolExecutor
