@@ -25,6 +25,7 @@ import ratequeue
 from ratequeue._core import deferred, overload, wire
 from ratequeue._core.effects import Send
 from ratequeue._core.flows import Attempt
+from ratequeue._core.retry import FirstAttempt
 from ratequeue._core.wire import NoResponse
 from ratequeue._runtime.loops import AsyncioRunner
 from ratequeue._runtime.threads import ThreadRunner
@@ -189,15 +190,18 @@ def test_a_backlog_for_connections_to_an_overloaded_node_fails_unsent(monkeypatc
         assert 0 < granted <= len(set(nodes.acquired)) < 100
 
 
-@pytest.mark.parametrize(("is_overloaded", "timeout"), [(True, 0.2), (True, None), (False, 0.2)])
-def test_the_wait_for_a_connection_to_an_overloaded_node_counts_against_the_timeout(
-    monkeypatch: pytest.MonkeyPatch, is_overloaded: bool, timeout: Any
+@pytest.mark.parametrize(
+    ("is_overloaded", "timeout", "mode", "are_all_granted"),
+    [(True, 0.2, "deny", False), (True, 0.2, "allow", True), (True, None, "deny", True), (False, 0.2, "deny", True)],
+)
+def test_an_acquire_that_queues_past_its_timeout_for_an_overloaded_node_fails_unsent(
+    monkeypatch: pytest.MonkeyPatch, is_overloaded: bool, timeout: Any, mode: Any, are_all_granted: bool
 ) -> None:
     monkeypatch.setattr(ThreadRunner, "requests_max", 1)
     monkeypatch.setattr(overload, "WINDOW", 600)
 
     def is_granted(_: int) -> bool:
-        with contextlib.suppress(ratequeue.WaitTimeout), client.acquire("r", timeout=timeout):
+        with contextlib.suppress(ratequeue.WaitTimeout), client.acquire("r", timeout=timeout, on_unavailable=mode):
             return True
         return False
 
@@ -208,7 +212,20 @@ def test_the_wait_for_a_connection_to_an_overloaded_node_counts_against_the_time
         with ThreadPoolExecutor(30) as threads:
             granted = sum(threads.map(is_granted, range(30)))
     assert 0 < granted == len(set(nodes.acquired))
-    assert (granted < 30) == (is_overloaded and timeout is not None)
+    assert (granted == 30) == are_all_granted
+
+
+def test_a_grant_just_before_a_hang_does_not_keep_an_acquire_from_failing_open() -> None:
+    played = Played(lambda send: answer(send, HELD), "allow")
+    core, request, sent = played.core, wire.acquire_request("r", 1, 0, 5, None, None, None), played.now
+    first = core.first_send(request, None, sent)
+    assert not played.open().degraded
+
+    played.play, played.now = timed_out, sent + first.timeout
+    for _ in range(overload.LATE_MAX):
+        core.nodes.overload.record_late(first.url, played.now)
+    attempt = Attempt(first=FirstAttempt(first, sent, timed_out(first), None))
+    assert played.run(core.open(request, attempt, None)).degraded
 
 
 SURGE = """

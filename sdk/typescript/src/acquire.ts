@@ -326,7 +326,8 @@ export class Acquisition {
     if (!first) signal.throwIfAborted();
     const started = first?.sentAt ?? now();
     // An overloaded node decides few acquires, so one that it decides at any time of this poll counts.
-    const windowMs = this.#isNodeOverloaded ? Infinity : budgetMs - ATTEMPT_MS.fair;
+    // A first attempt began before any overload, which may be the timeouts of a node that has just hung.
+    const windowMs = !first && this.#isNodeOverloaded ? Infinity : budgetMs - ATTEMPT_MS.fair;
     let requiredMs = 0;
     const onUncertain = () => {
       this.#uncertain = true;

@@ -113,6 +113,27 @@ describe("an overloaded node", { concurrency: true }, () => {
     assert.match(warnings.join(), /\d+ failed acquires, such as one of r, were not cleaned up/);
   });
 
+  test("a grant just before a hang keeps no acquire from failing open", async (t) => {
+    for (let tries = 1; ; tries++) {
+      const nodes = new Nodes();
+      nodes.modes = ["hang"];
+      const { rq } = connect(t, await nodes.listen(t, 0), { onUnavailable: "allow" });
+      const acquire = () => rq.acquire("r", { timeoutMs: 0 }, (lease) => lease.degraded).catch(String);
+      const began = performance.now();
+      const hanging = Array.from({ length: 20 }, acquire);
+      while (nodes.acquired.length < hanging.length) await sleep(1);
+      nodes.modes = [];
+      assert.equal(await acquire(), false);
+      nodes.modes = ["hang"];
+      // A later grant would rightly count as a sign of an overload.
+      const isEarly = performance.now() - began < 150;
+      const outcomes = new Set(await Promise.all(hanging));
+      nodes.modes = [];
+      if (isEarly) return assert.deepEqual([...outcomes], [true]);
+      assert.ok(tries < 10, "the machine is too busy");
+    }
+  });
+
   test("an acquire with unknown local limits tries the nodes in an outage of all", async (t) => {
     const nodes = new Nodes();
     nodes.modes = ["hang"];

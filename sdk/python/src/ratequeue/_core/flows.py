@@ -340,7 +340,9 @@ class Core:
             while True:
                 started = self.clock() if attempt.first is None else began
                 # An overloaded node decides few acquires, so one that it decides at any time of this poll counts.
-                window = float("inf") if self._is_overloaded(request) else budget - retry.RESPONSE_TIME_MIN
+                # The straight path began before any overload, which may be the timeouts of a node that has just hung.
+                was_overloaded = attempt.first is None and self._is_overloaded(request)
+                window = float("inf") if was_overloaded else budget - retry.RESPONSE_TIME_MIN
                 try:
                     lease, response = yield from self._poll(request, attempt, hold_ms, budget, deadline)
                     if lease.state == "held":

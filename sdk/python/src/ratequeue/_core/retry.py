@@ -157,7 +157,11 @@ def send(
         else:
             assert isinstance(reply, NoResponse)
             if reply.is_wait_over:
-                failure = WaitTimeout(f"The acquire timed out while it waited for a connection: {url} is overloaded.")
+                failure = WaitTimeout(
+                    f"{request.subject}: timed out in the queue for a connection, because {url} is overloaded.",
+                    retry_after=random.uniform(0, BACKOFF_MAX),
+                    request_id=request.headers.get("idempotency-key"),
+                )
                 failure._outcome_unknown = not no_effect
                 raise failure
             if reply.timed_out and not reply.unsent:

@@ -94,7 +94,7 @@ class Request:
     fails_fast: bool = False
     """The request fails unsent if it has waited a whole timeout for a connection to an overloaded node."""
     wait: float = math.inf
-    """The timeout of an acquire that waits. It ends unsent if it has waited longer for such a connection."""
+    """The timeout of an acquire that waits. It fails like that too, but only after this many seconds."""
     is_acquire: bool = False
     """The request is a caller's acquire, and not its cleanup."""
 
@@ -204,9 +204,9 @@ class AcquireRequest:
             self.http(0, has_fallback) if hold_ms else None,
             resource_subject(first),
             None if hold_ms else BatchItem(ACQUIRE_BATCH, self._item),
-            # With a fallback, such a failure could start an outage.
+            # With a fallback, such a failure could start an outage, or hide one.
             fails_fast=self.wait <= 0 and not has_fallback,
-            wait=self.wait or math.inf,
+            wait=math.inf if has_fallback else self.wait or math.inf,
             is_acquire=True,
         )
 
