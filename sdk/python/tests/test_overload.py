@@ -190,29 +190,23 @@ def test_a_backlog_for_connections_to_an_overloaded_node_fails_unsent(monkeypatc
         assert 0 < granted <= len(set(nodes.acquired)) < 100
 
 
-@pytest.mark.parametrize(
-    ("is_overloaded", "timeout", "mode", "are_all_granted"),
-    [(True, 0.2, "deny", False), (True, 0.2, "allow", True), (True, None, "deny", True), (False, 0.2, "deny", True)],
-)
-def test_an_acquire_that_queues_past_its_timeout_for_an_overloaded_node_fails_unsent(
-    monkeypatch: pytest.MonkeyPatch, is_overloaded: bool, timeout: Any, mode: Any, are_all_granted: bool
-) -> None:
+def test_an_acquire_that_waits_keeps_its_place_in_the_backlog_past_its_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """``timeout`` bounds the wait in the server's queue. A batch job relies on these late grants after a brief hang."""
     monkeypatch.setattr(ThreadRunner, "requests_max", 1)
     monkeypatch.setattr(overload, "WINDOW", 600)
 
     def is_granted(_: int) -> bool:
-        with contextlib.suppress(ratequeue.WaitTimeout), client.acquire("r", timeout=timeout, on_unavailable=mode):
+        with contextlib.suppress(ratequeue.WaitTimeout), client.acquire("r", timeout=0.2):
             return True
         return False
 
     with contextlib.closing(Nodes(1)) as nodes, ratequeue.Client(nodes.urls, retry_timeout=1.5) as client:
         nodes.modes = [100]
-        for _ in range(overload.LATE_MAX * is_overloaded):
+        for _ in range(overload.LATE_MAX):
             client._core.nodes.overload.record_late(nodes.urls[0], client._core.clock())
         with ThreadPoolExecutor(30) as threads:
             granted = sum(threads.map(is_granted, range(30)))
-    assert 0 < granted == len(set(nodes.acquired))
-    assert (granted == 30) == are_all_granted
+    assert granted == len(set(nodes.acquired)) == 30
 
 
 def test_a_grant_just_before_a_hang_does_not_keep_an_acquire_from_failing_open() -> None:

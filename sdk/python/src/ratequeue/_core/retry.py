@@ -15,7 +15,7 @@ import random
 from collections.abc import Generator
 from typing import Callable, NamedTuple, Optional
 
-from ..errors import RateQueueError, Unavailable, WaitTimeout, _Blocked
+from ..errors import RateQueueError, Unavailable, _Blocked
 from . import probes, responses
 from .effects import Flow, Reply, Send, Sleep
 from .nodes import Nodes
@@ -156,14 +156,6 @@ def send(
             nodes.schedule_probe(clock())
         else:
             assert isinstance(reply, NoResponse)
-            if reply.is_wait_over:
-                failure = WaitTimeout(
-                    f"{request.subject}: timed out in the queue for a connection, because {url} is overloaded.",
-                    retry_after=random.uniform(0, BACKOFF_MAX),
-                    request_id=request.headers.get("idempotency-key"),
-                )
-                failure._outcome_unknown = not no_effect
-                raise failure
             if reply.timed_out and not reply.unsent:
                 nodes.overload.record_late(url, clock())
             if request.hold and not reply.unsent and not reply.timed_out:

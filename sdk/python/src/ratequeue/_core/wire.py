@@ -93,8 +93,6 @@ class Request:
     """Error codes that are normally retried, but that end this request at once."""
     fails_fast: bool = False
     """The request fails unsent if it has waited a whole timeout for a connection to an overloaded node."""
-    wait: float = math.inf
-    """The timeout of an acquire that waits. It fails like that too, but only after this many seconds."""
     is_acquire: bool = False
     """The request is a caller's acquire, and not its cleanup."""
 
@@ -136,8 +134,6 @@ class NoResponse:
     """The request certainly never reached the node."""
     timed_out: bool = False
     tls_failed: bool = False
-    is_wait_over: bool = False
-    """The acquire has spent its :attr:`Request.wait` in this process, so it is not retried."""
 
 
 @dataclass
@@ -204,15 +200,14 @@ class AcquireRequest:
             self.http(0, has_fallback) if hold_ms else None,
             resource_subject(first),
             None if hold_ms else BatchItem(ACQUIRE_BATCH, self._item),
-            # With a fallback, such a failure could start an outage, or hide one.
+            # With a fallback, such a failure could start an outage.
             fails_fast=self.wait <= 0 and not has_fallback,
-            wait=math.inf if has_fallback else self.wait or math.inf,
             is_acquire=True,
         )
 
     def cleanup(self) -> Request:
         """Returns the request that finds the lease of an abandoned acquire."""
-        return replace(self.http(0), fails_fast=False, wait=math.inf, is_acquire=False)
+        return replace(self.http(0), fails_fast=False, is_acquire=False)
 
     def _item(self) -> str:
         names = self.resources

@@ -238,9 +238,9 @@ class AsyncioRunner(Runner):
             since = self.core.clock()
             if not await permits.wait(send.timeout, lambda: self._responses[send.url]):
                 return transport.all_busy(send)
-            if failure := self._failure_if_stale(send, since):
+            if self._is_stale(send, since):
                 permits.put()
-                return failure
+                return transport.all_busy(send)
         try:
             return await self._exchange(send)
         finally:

@@ -14,7 +14,6 @@ import sys
 import threading
 import time
 import weakref
-from dataclasses import replace
 from typing import Any, Callable, Optional, Protocol, TypeVar
 
 from .._core import descriptors, polls
@@ -22,11 +21,9 @@ from .._core.backlog import Backlog
 from .._core.effects import MakeFlow, Send
 from .._core.flows import CLEANUP_TIMEOUT, RELEASE_FOR, Core, Release
 from .._core.outbox import OUTBOX
-from .._core.wire import NoResponse
 from .http1 import Endpoint
 from .releases import BackgroundReleases
 from .timers import new_thread
-from .transport import all_busy
 
 SWEEP_INTERVAL = 1.0
 
@@ -113,13 +110,12 @@ class Runner:
         self.cleanups.clear()
         _runners.discard(self)
 
-    def _failure_if_stale(self, send: Send, since: float) -> Optional[NoResponse]:
-        """Fails a request that has waited too long for a connection, so that no backlog outlasts a surge."""
+    def _is_stale(self, send: Send, since: float) -> bool:
+        """Returns True if a request that has waited for a connection must fail, so that no backlog outlasts a surge."""
         now = self.core.clock()
-        if now - since <= send.timeout or not self.core.nodes.overload.applies(send.url, now):
-            return None
-        is_wait_over = now - since > send.request.wait
-        return replace(all_busy(send), is_wait_over=is_wait_over) if is_wait_over or send.request.fails_fast else None
+        return (
+            send.request.fails_fast and now - since > send.timeout and self.core.nodes.overload.applies(send.url, now)
+        )
 
     def _suspects_connections(self, send: Send) -> bool:
         """Returns True if the idle connections are probably dead too after a failure. Each would cost an attempt."""

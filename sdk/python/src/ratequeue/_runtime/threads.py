@@ -15,7 +15,7 @@ from .._core.effects import Background, Flow, MakeFlow, Park, Probe, Reply, Send
 from .._core.flows import CLEANUP_TIMEOUT, Core
 from .._core.log import log
 from .._core.settings import OnWait, Settings
-from .._core.wire import ACQUIRE_BATCH, NoResponse, Response
+from .._core.wire import ACQUIRE_BATCH, Response
 from . import transport
 from .http1 import Endpoint
 from .pool import ConnectionPool
@@ -220,15 +220,15 @@ class ThreadRunner(Runner):
             return self._exchange(send)
         item = send.request.item
         line = self._lines[send.url, item is not None and item.path == ACQUIRE_BATCH]
-        if failure := self._take_permit(line, send):
-            return failure
+        if not self._take_permit(line, send):
+            return transport.all_busy(send)
         try:
             return self._exchange(send)
         finally:
             line.permits.put(None)
 
-    def _take_permit(self, line: _Line, send: Send) -> Optional[NoResponse]:
-        """Waits for a connection. Fails if the request is stale, or the node has been silent for a whole timeout.
+    def _take_permit(self, line: _Line, send: Send) -> bool:
+        """Waits for a connection. Returns False if the node has not responded to any request for a whole timeout.
 
         Only the first ``requests_max`` threads in line wake up to check that. The others sleep until their turn, which comes
         when the requests in flight time out at the latest.
@@ -236,7 +236,7 @@ class ThreadRunner(Runner):
         if not line.waiting:
             try:
                 line.permits.get_nowait()
-                return None
+                return True
             except queue.Empty:
                 pass
         permits, token, since = line.permits, object(), self.core.clock()
@@ -250,14 +250,14 @@ class ThreadRunner(Runner):
                     break
                 except queue.Empty:
                     if self._responses[send.url] == responses:
-                        return transport.all_busy(send)
+                        return False
         finally:
             line.waiting.discard(token)
         is_silent = is_asleep and self.core.clock() - self._responded_at[send.url] > send.timeout
-        failure = transport.all_busy(send) if is_silent else self._failure_if_stale(send, since)
-        if failure:
+        if is_silent or self._is_stale(send, since):
             permits.put(None)
-        return failure
+            return False
+        return True
 
     def _exchange(self, send: Send) -> Reply:
         with self._lock:
