@@ -253,6 +253,30 @@ def test_a_wrapped_pool_waits_for_a_failing_deployment_if_the_other_is_unreachab
     assert requests(near, far) == [3, 2]
 
 
+@pytest.mark.parametrize("far_is", ["unreachable", "paused"])
+def test_a_wrapped_pool_returns_to_a_deployment_that_went_down_during_the_acquire(setup, ratequeue_node, far_is):
+    near, far = setup(script=[BROKEN, BROKEN]), setup()
+    make_global(far)
+    with gateway(ratequeue_node.url) as gate, ratequeue.Client(gate.url, retry_timeout=2) as client:
+        members = {each.name: SDKS["openai"].make(each.url).with_options(max_retries=0) for each in (near, far)}
+
+        def cut(seen):
+            return problem(503, "no-quorum") if far_is == "unreachable" and far.name in unquote(seen.path) else None
+
+        def fail_again(seen):
+            if seen.action == "acquire":
+                gate.intercept = lambda seen: None
+                chat(pool, False)
+                client.resources.pause(far.name, 60)
+                gate.intercept = cut
+
+        with contextlib.closing(ratequeue.wrap_pool(members, client=client, timeout=3)) as pool:
+            assert chat(pool, False).usage
+            gate.intercept = fail_again
+            assert chat(pool, False).usage
+    assert requests(near, far) == [3, 2]
+
+
 def split_core(play, **options):
     played = Played(play, **options)
     for name in ("eu", "us", "ap"):

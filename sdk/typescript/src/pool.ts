@@ -148,35 +148,33 @@ async function choose(context: Context, { choices, options, mayProbe }: PoolJob,
   const isAnyUp = choices.some(({ health }) => !health.isDown);
   const preferred = choices.filter(({ health, isProbe }) => !isAnyUp || isProbe || !health.isDown);
   const began = now();
+  let candidates = preferred;
   let winner: Choice | undefined;
   try {
-    const granted = await acquireUp(context, preferred, options);
-    winner = granted.choice;
-    return granted;
+    for (;;) {
+      const granted = await acquireNamed(context, candidates, options);
+      winner = granted.choice;
+      // The grant of one that has gone down during the wait is given up for the others.
+      const up = candidates.filter(({ health }) => !health.isDown);
+      if (up.includes(winner) || winner.isProbe || up.length === 0) return granted;
+      candidates = up;
+      await exchangeOf(context, winner.route, granted, options).skip();
+    }
   } catch (error) {
-    const others = choices.filter((each) => !preferred.includes(each));
+    const others = choices.filter((each) => !candidates.includes(each));
     if (!lastResort || others.length === 0 || !isNotGranted(error)) throw error;
     // The request has not had its wait if the regions of the others are unreachable.
     let timeoutMs = error instanceof Rejected && error.code === PLACEMENT_DOWN ? options.timeoutMs : 0;
     if (timeoutMs && timeoutMs !== Infinity) {
       timeoutMs = Math.max(checkDuration("timeoutMs", timeoutMs, 0) - (now() - began), 0);
     }
-    return await acquireNamed(context, others, { ...options, timeoutMs }).catch((second) => {
+    const granted = await acquireNamed(context, others, { ...options, timeoutMs }).catch((second) => {
       throw isNotGranted(second) ? error : second;
     });
+    winner = granted.choice;
+    return granted;
   } finally {
     for (const each of preferred) if (each.isProbe && each !== winner) each.health.cancelProbe();
-  }
-}
-
-/** Acquires any of the choices. The grant of one that has gone down during the wait is given up for the others. */
-async function acquireUp(context: Context, choices: Choice[], options: AcquireOptions) {
-  for (let up = choices; ; ) {
-    const granted = await acquireNamed(context, up, options);
-    const { choice } = granted;
-    up = up.filter(({ health }) => !health.isDown);
-    if (up.includes(choice) || choice.isProbe || up.length === 0) return granted;
-    await exchangeOf(context, choice.route, granted, options).skip();
   }
 }
 

@@ -81,6 +81,8 @@ class Scenario {
   #sheds = false;
   admin!: RateQueue;
   rq!: RateQueue;
+  /** Runs once, before the next acquire reaches the node. */
+  beforeAcquire: (() => Promise<void>) | undefined;
 
   async start(t: TestContext, isFaulty: boolean): Promise<this> {
     t.after(() => this.rq.close());
@@ -108,6 +110,9 @@ class Scenario {
   ): Promise<[number, string]> {
     let isLost = this.#cut.some((placement) => path.startsWith(`/v1/leases/${placement}.`));
     if (key && path.endsWith("/acquire")) {
+      const before = this.beforeAcquire;
+      this.beforeAcquire = undefined;
+      await before?.();
       const { any_of = [path.split("/")[3]], wait_ms } = JSON.parse(body);
       const names: string[] = any_of.map((name: string) => name.slice(this.prefix.length));
       this.#sent.set(key, [wait_ms ? "wait" : "try", ...names].join(" "));
@@ -255,6 +260,30 @@ describe("a pool with two placements", { concurrency: true }, () => {
     assert.deepEqual([(await near.counts()).requests, (await far.counts()).requests], [3, 2]);
     await scenario.play({ cut: "" });
   });
+
+  for (const farIs of ["unreachable", "paused"]) {
+    test(`deployments return to one that went down during the acquire if the other is ${farIs}`, async (t) => {
+      const scenario = await new Scenario().start(t, farIs === "unreachable");
+      const script = [{ status: 500 }, { status: 500 }];
+      const [near, far] = [await account(`near-${farIs}`, { script }), await account(`far-${farIs}`)];
+      const send = scenario.rq.fetch(
+        {
+          [`${scenario.prefix}a1`]: { baseURL: `${near.url}/v1` },
+          [`${scenario.prefix}b1`]: { baseURL: `${far.url}/v1` },
+        },
+        { timeoutMs: 3000 },
+      );
+      const chat = async () => (await send(`${near.url}/v1/chat/completions`, CHAT)).text();
+      await chat();
+      scenario.beforeAcquire = async () => {
+        await chat();
+        await scenario.play(farIs === "paused" ? { pause: "b1" } : { cut: "global" });
+      };
+      await chat();
+      assert.deepEqual([(await near.counts()).requests, (await far.counts()).requests], [3, 2]);
+      await scenario.play({ cut: "" });
+    });
+  }
 
   test("deployments do not fail over into the outage mode", async (t) => {
     const scenario = await new Scenario().start(t, true);

@@ -134,11 +134,19 @@ async def _acquire(
 ) -> tuple[Candidate, Lease]:
     """Acquires a deployment that is up. As a ``last_resort``, when none of those grants, takes a free one that is down."""
     began = client._core.clock()
-    chosen, winner = preferred(untried, began), None
+    chosen = candidates = preferred(untried, began)
+    winner = None
     try:
-        winner, lease = await _acquire_up(client, chosen, pool, settings)
+        while True:
+            winner, lease = await _acquire_named(client, candidates, pool, settings)
+            # The grant of one that has gone down during the wait is given up for the others.
+            up = [each for each in candidates if not each.health.is_down]
+            if winner in up or winner.is_probe or not up:
+                break
+            candidates = up
+            await lease._release("unused")
     except _NOT_GRANTED as error:
-        others = [each for each in untried if each not in chosen]
+        others = [each for each in untried if each not in candidates]
         if not (others and last_resort):
             raise
         # The request has not had its wait if the regions of the others are unreachable.
@@ -153,18 +161,6 @@ async def _acquire(
             if each.is_probe and each is not winner:
                 each.health.cancel_probe()
     return winner, lease
-
-
-async def _acquire_up(
-    client: AsyncClient, candidates: Sequence[Candidate], pool: Sequence[str], settings: Mapping[str, Any]
-) -> tuple[Candidate, Lease]:
-    """Acquires any of the candidates. The grant of one that has gone down during the wait is given up for the others."""
-    while True:
-        winner, lease = await _acquire_named(client, candidates, pool, settings)
-        candidates = [each for each in candidates if not each.health.is_down]
-        if winner in candidates or winner.is_probe or not candidates:
-            return winner, lease
-        await lease._release("unused")
 
 
 async def _acquire_named(
