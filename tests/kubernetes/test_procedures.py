@@ -123,6 +123,7 @@ def test_a_restore_returns_to_the_backup(cluster):
     assert cluster.used() == used + 3
 
     cluster.shell(manual("restore.yaml"))
+    wait_for(lambda: "Terminating" in cluster.shell("kubectl get pods"), False)
     wait_for(lambda: [pod.is_running() and pod.container["name"] for pod in cluster.pods()], ["restore"] * 3)
     waiting = [pod.process for pod in cluster.pods()]
     restore = manual("restore --from")
