@@ -254,7 +254,7 @@ def test_a_wrapped_pool_waits_for_a_failing_deployment_if_the_other_is_unreachab
 
 
 @pytest.mark.parametrize("far_is", ["unreachable", "paused"])
-def test_a_wrapped_pool_returns_to_a_deployment_that_went_down_during_the_acquire(setup, ratequeue_node, far_is):
+def test_a_deployment_that_went_down_during_the_acquire_replaces_only_an_unreachable_one(setup, ratequeue_node, far_is):
     near, far = setup(script=[BROKEN, BROKEN]), setup()
     make_global(far)
     with gateway(ratequeue_node.url) as gate, ratequeue.Client(gate.url, retry_timeout=2) as client:
@@ -273,8 +273,30 @@ def test_a_wrapped_pool_returns_to_a_deployment_that_went_down_during_the_acquir
         with contextlib.closing(ratequeue.wrap_pool(members, client=client, timeout=3)) as pool:
             assert chat(pool, False).usage
             gate.intercept = fail_again
+            with pytest.raises(ratequeue.WaitTimeout) if far_is == "paused" else contextlib.nullcontext():
+                chat(pool, False)
+    assert requests(near, far) == [2 if far_is == "paused" else 3, 2]
+
+
+@pytest.mark.slow
+def test_a_wrapped_pool_that_waits_for_a_failing_deployment_moves_to_a_region_that_returns(setup, ratequeue_node):
+    near, far = setup(script=[BROKEN, BROKEN]), setup()
+    make_global(far)
+    with gateway(ratequeue_node.url) as gate, ratequeue.Client(gate.url, retry_timeout=0.5) as client:
+        members = {each.name: SDKS["openai"].make(each.url).with_options(max_retries=0) for each in (near, far)}
+
+        def cut_until_near_is_asked(seen):
+            if seen.action == "acquire" and near.name in unquote(seen.path):
+                gate.intercept = lambda seen: None
+            return problem(503, "no-quorum") if far.name in unquote(seen.path) else None
+
+        with contextlib.closing(ratequeue.wrap_pool(members, client=client, timeout=20)) as pool:
+            for _ in range(2):
+                assert chat(pool, False).usage
+            client.resources.pause(near.name, 120)
+            gate.intercept = cut_until_near_is_asked
             assert chat(pool, False).usage
-    assert requests(near, far) == [3, 2]
+    assert requests(near, far) == [2, 3]
 
 
 def split_core(play, **options):

@@ -161,10 +161,14 @@ async function choose(context: Context, { choices, options, mayProbe }: PoolJob,
       await exchangeOf(context, winner.route, granted, options).skip();
     }
   } catch (error) {
-    const others = choices.filter((each) => !candidates.includes(each));
+    let others = choices.filter((each) => !preferred.includes(each));
+    let timeoutMs: AcquireOptions["timeoutMs"] = 0;
+    if (error instanceof Rejected && error.code === PLACEMENT_DOWN) {
+      // The request has not had its wait. It waits for all deployments, because a region may return.
+      others = [...new Set([...candidates, ...others, ...preferred])];
+      timeoutMs = options.timeoutMs;
+    }
     if (!lastResort || others.length === 0 || !isNotGranted(error)) throw error;
-    // The request has not had its wait if the regions of the others are unreachable.
-    let timeoutMs = error instanceof Rejected && error.code === PLACEMENT_DOWN ? options.timeoutMs : 0;
     if (timeoutMs && timeoutMs !== Infinity) {
       timeoutMs = Math.max(checkDuration("timeoutMs", timeoutMs, 0) - (now() - began), 0);
     }

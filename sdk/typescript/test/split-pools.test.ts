@@ -262,7 +262,7 @@ describe("a pool with two placements", { concurrency: true }, () => {
   });
 
   for (const farIs of ["unreachable", "paused"]) {
-    test(`deployments return to one that went down during the acquire if the other is ${farIs}`, async (t) => {
+    test(`a deployment that went down during the acquire replaces only an unreachable one: ${farIs}`, async (t) => {
       const scenario = await new Scenario().start(t, farIs === "unreachable");
       const script = [{ status: 500 }, { status: 500 }];
       const [near, far] = [await account(`near-${farIs}`, { script }), await account(`far-${farIs}`)];
@@ -280,10 +280,35 @@ describe("a pool with two placements", { concurrency: true }, () => {
         await scenario.play(farIs === "paused" ? { pause: "b1" } : { cut: "global" });
       };
       await chat();
-      assert.deepEqual([(await near.counts()).requests, (await far.counts()).requests], [3, 2]);
+      const expected = [farIs === "paused" ? 2 : 3, 2];
+      assert.deepEqual([(await near.counts()).requests, (await far.counts()).requests], expected);
       await scenario.play({ cut: "" });
     });
   }
+
+  test("a request that waits for a failing deployment moves to a region that returns", async (t) => {
+    const scenario = await new Scenario().start(t, true);
+    const script = [{ status: 500 }, { status: 500 }];
+    const [near, far] = [await account("near-stays", { script }), await account("far-returns")];
+    const send = scenario.rq.fetch(
+      {
+        [`${scenario.prefix}a1`]: { baseURL: `${near.url}/v1` },
+        [`${scenario.prefix}b1`]: { baseURL: `${far.url}/v1` },
+      },
+      { timeoutMs: 20_000 },
+    );
+    const chat = async () => (await send(`${near.url}/v1/chat/completions`, CHAT)).text();
+    await chat();
+    await chat();
+    await scenario.play({ pause: "a1" });
+    await scenario.play({ cut: "global" });
+    scenario.paths.length = 0;
+    const waiting = chat();
+    await until(() => scenario.paths.some((path) => path.endsWith("a1/acquire")));
+    await scenario.play({ cut: "" });
+    await waiting;
+    assert.deepEqual([(await near.counts()).requests, (await far.counts()).requests], [2, 3]);
+  });
 
   test("deployments do not fail over into the outage mode", async (t) => {
     const scenario = await new Scenario().start(t, true);

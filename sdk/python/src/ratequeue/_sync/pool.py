@@ -145,11 +145,14 @@ def _acquire(
             candidates = up
             lease._release("unused")
     except _NOT_GRANTED as error:
-        others = [each for each in untried if each not in candidates]
+        others = [each for each in untried if each not in chosen]
+        timeout: Any = 0
+        if error.code == PLACEMENT_DOWN:
+            # The request has not had its wait. It waits for all deployments, because a region may return.
+            others = [*candidates, *others, *(each for each in chosen if each not in candidates)]
+            timeout = settings.get("timeout")
         if not (others and last_resort):
             raise
-        # The request has not had its wait if the regions of the others are unreachable.
-        timeout = settings.get("timeout") if error.code == PLACEMENT_DOWN else 0
         left = None if timeout is None else max(seconds(timeout) - (client._core.clock() - began), 0)
         try:
             winner, lease = _acquire_named(client, others, pool, {**settings, "timeout": left})
