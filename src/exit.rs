@@ -37,7 +37,7 @@ pub const NOT_FOUND: Exit = Exit::Code(127);
 /// The exit codes of all commands except `acquire`.
 const CODES: [(&str, &str); 4] = [
     ("0", "success, also after SIGTERM or Ctrl-C"),
-    ("1", "failure: rejected, unreachable, or partly failed"),
+    ("1", "failure: rejected, unreachable, partly failed, or an incomplete usage report"),
     ("2", "invalid usage or configuration"),
     (
         "78",

@@ -1,4 +1,4 @@
-//! Request bodies of an acquire, with every field of this version.
+//! Request bodies of an acquire.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::caps::{HOLD_MS_DEFAULT, HOLD_MS_MAX};
-use crate::lease::{AcquireRequest, Load, metadata};
+use crate::lease::{Load, metadata};
 use crate::number::{bounded, optional};
 
-pub(crate) fn default_load() -> Load {
+fn default_load() -> Load {
     Load::One(1)
 }
 
-pub(crate) fn default_priority() -> u64 {
+fn default_priority() -> u64 {
     u64::from(PRIORITY_DEFAULT)
 }
 
@@ -90,8 +90,7 @@ macro_rules! with_acquire_fields {
 
 with_acquire_fields! {
     /// Requests a lease. An empty body requests a load of 1 without waiting.
-    #[schema(as = AcquireRequest)]
-    AcquireOptions {} + hold_ms
+    AcquireRequest {} + hold_ms
 }
 
 with_acquire_fields! {
@@ -105,8 +104,7 @@ with_acquire_fields! {
 
 with_acquire_fields! {
     /// One acquire in a batch. An item that has to wait is returned with its queue position.
-    #[schema(as = AcquireItem)]
-    AcquireItemOptions {
+    AcquireItem {
         /// The resource to acquire from. Required unless `any_of` is given.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub resource: Option<String>,
@@ -122,41 +120,42 @@ with_acquire_fields! {
     }
 }
 
-impl Default for AcquireOptions {
+impl Default for AcquireRequest {
     fn default() -> Self {
-        AcquireRequest::default().into()
-    }
-}
-
-impl From<AcquireRequest> for AcquireOptions {
-    fn from(request: AcquireRequest) -> Self {
-        let AcquireRequest { load, wait_ms, hold_ms, priority, ttl_ms, metadata } = request;
-        Self { hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane: None }
+        Self {
+            hold_ms: default_hold_ms(),
+            load: default_load(),
+            wait_ms: 0,
+            priority: default_priority(),
+            ttl_ms: None,
+            metadata: BTreeMap::new(),
+            lane: None,
+        }
     }
 }
 
 impl PoolRequest {
     /// Builds a request for these resources.
     #[must_use]
-    pub fn new(any_of: Vec<String>, options: AcquireOptions) -> Self {
-        let AcquireOptions { hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane } = options;
+    pub fn new(any_of: Vec<String>, request: AcquireRequest) -> Self {
+        let AcquireRequest { hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane } = request;
         Self { any_of, hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane }
     }
 
     /// Splits the request into its resources and the fields of an ordinary acquire.
     #[must_use]
-    pub fn into_parts(self) -> (Vec<String>, AcquireOptions) {
+    pub fn into_parts(self) -> (Vec<String>, AcquireRequest) {
         let Self { any_of, hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane } = self;
-        (any_of, AcquireOptions { hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane })
+        (any_of, AcquireRequest { hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane })
     }
 }
 
-impl AcquireItemOptions {
+impl AcquireItem {
     /// Builds the batch item for an acquire of one resource, or of any one of several.
     #[must_use]
-    pub fn new(resources: &[String], key: &str, options: AcquireOptions) -> Self {
-        let AcquireOptions { hold_ms: _, load, wait_ms, priority, ttl_ms, metadata, lane } =
-            options;
+    pub fn new(resources: &[String], key: &str, request: AcquireRequest) -> Self {
+        let AcquireRequest { hold_ms: _, load, wait_ms, priority, ttl_ms, metadata, lane } =
+            request;
         let (resource, any_of) = match resources {
             [resource] => (Some(resource.clone()), None),
             pool => (None, Some(pool.to_vec())),
@@ -167,28 +166,50 @@ impl AcquireItemOptions {
 
     /// Returns the body of the equivalent single acquire.
     #[must_use]
-    pub fn into_options(self) -> AcquireOptions {
+    pub fn into_request(self) -> AcquireRequest {
         let Self { load, wait_ms, priority, ttl_ms, metadata, lane, .. } = self;
-        AcquireOptions { hold_ms: 0, load, wait_ms, priority, ttl_ms, metadata, lane }
+        AcquireRequest { hold_ms: 0, load, wait_ms, priority, ttl_ms, metadata, lane }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
-    use serde_json::{from_str, to_value};
-
     use super::*;
-    use crate::batch::AcquireItem;
+
+    fn read(json: &str) -> serde_json::Result<AcquireRequest> {
+        serde_json::from_str(json)
+    }
 
     #[test]
-    fn a_request_without_newer_fields_is_sent_as_in_version_0_1() {
-        assert_eq!(from_str::<AcquireOptions>("{}").unwrap(), AcquireOptions::default());
-        let (old, new) = (AcquireRequest::default(), AcquireOptions::default());
-        assert_eq!(to_value(&old).unwrap(), to_value(&new).unwrap());
-        assert_eq!(
-            to_value(AcquireItem::new("r", "k", old)).unwrap(),
-            to_value(AcquireItemOptions::new(&["r".to_owned()], "k", new)).unwrap()
-        );
+    fn an_empty_body_has_the_defaults() {
+        let request = read("{}").unwrap();
+        assert_eq!(request, AcquireRequest::default());
+        assert_eq!(request.hold_ms, 20_000);
+    }
+
+    #[test]
+    fn an_invalid_acquire_request_names_its_error() {
+        for (json, part) in [
+            (r#"{"load":-1}"#, "0 to 9007199254740992"),
+            (r#"{"load":1.5}"#, "0 to 9007199254740992"),
+            (r#"{"load":"1"}"#, "0 to 9007199254740992"),
+            (r#"{"load":9007199254740993}"#, "0 to 9007199254740992"),
+            (r#"{"load":{"a":-1}}"#, "0 to 9007199254740992"),
+            (r#"{"load":{"a":{"b":1}}}"#, "a whole number"),
+            (r#"{"load":{"A":1}}"#, "dimension name"),
+            (r#"{"load":{"a":1,"a":2}}"#, "twice"),
+            (r#"{"load":{"a":9007199254740992,"b":1}}"#, "a sum of at most"),
+            (r#"{"wait_ms":2678400001}"#, "0 to 2678400000"),
+            (r#"{"hold_ms":30001}"#, "0 to 30000"),
+            (r#"{"priority":10}"#, "0 to 9"),
+            (r#"{"ttl_ms":0}"#, "1 to 2678400000"),
+            (r#"{"waitms":1}"#, "unknown field `waitms`"),
+            (r#"{"metadata":{"a":1}}"#, "string"),
+        ] {
+            match read(json) {
+                Err(error) => assert!(error.to_string().contains(part), "{json}: {error}"),
+                Ok(_) => panic!("{json} was read"),
+            }
+        }
     }
 }

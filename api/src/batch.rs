@@ -4,8 +4,6 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::Problem;
-#[doc(hidden)]
-pub use crate::compat::batch::{AcquireItem, ReleaseItem};
 
 /// Up to 256 independent requests, or their results in the same order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -26,6 +24,7 @@ pub struct BatchResponse<T> {
 /// The result of a batch item: the status and body of the equivalent single request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
+#[allow(clippy::large_enum_variant, reason = "a lease is as large as a problem")]
 pub enum Outcome<T> {
     /// The item failed with a `status` of 400 or higher.
     Failed(Problem),
@@ -43,9 +42,8 @@ pub enum Outcome<T> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use std::collections::BTreeMap;
-
     use super::*;
+    use crate::acquire::AcquireItem;
     use crate::{AcquireRequest, ErrorCode, LeaseState, Released};
 
     #[test]
@@ -55,7 +53,6 @@ mod tests {
         let alone = AcquireRequest { hold_ms: 0, ..AcquireRequest::default() };
         assert_eq!(item.into_request(), alone);
         for (json, part) in [
-            ("{}", "missing field `resource`"),
             (r#"{"resource":"r","hold_ms":1}"#, "unknown field `hold_ms`"),
             (r#"{"resource":"r","wait_ms":-1}"#, "0 to 2678400000"),
             (r#"{"resource":"r","load":-1}"#, "0 to 9007199254740992"),
@@ -68,12 +65,7 @@ mod tests {
 
     #[test]
     fn an_outcome_flattens_the_response_beside_its_status() {
-        let released = Released {
-            id: "a.1".to_owned(),
-            state: LeaseState::Released,
-            refunded: BTreeMap::new(),
-            debited: BTreeMap::new(),
-        };
+        let released = Released::new("a.1".to_owned(), LeaseState::Released);
         for outcome in [
             Outcome::Done { status: 200, answer: released },
             Outcome::Failed(Problem::new(ErrorCode::LeaseNotFound, "gone")),

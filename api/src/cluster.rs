@@ -201,6 +201,10 @@ pub struct AdoptRequest {
     /// Nodes whose peer addresses it probes after joining. Defaults to none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reach: Vec<NodeView>,
+    /// For a node that restores a region: the templates of its backup that it may give up, with their
+    /// instances' usage, if another region has taken their names. Defaults to none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drop_templates: Vec<String>,
 }
 
 /// The parts of the cluster file on which all nodes must agree at bootstrap.

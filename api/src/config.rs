@@ -1,9 +1,9 @@
-//! Request bodies that create and change a resource, with every setting of this version.
+//! Request bodies that create and change a resource.
 //!
 //! A field that is not set is not sent, so an older server accepts any body that uses only the
 //! settings it knows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ratequeue_limiter::caps::{CLAIM_MS_MAX, DURATION_MS_MAX, LOAD_MAX, MAX_WAITING_MAX};
 use serde::{Deserialize, Serialize};
@@ -12,13 +12,9 @@ use utoipa::ToSchema;
 use crate::caps::{HEADROOM_PERCENT_MAX, USAGE_DAYS_MAX};
 use crate::lane::{AmountsUpdate, LaneConfig, LaneUpdate, LanesUpdate, patched_lanes};
 use crate::number::{bounded, optional, patched, set};
-use crate::queue::{QueueUpdate, with_fail_fast};
-use crate::resource::{Algorithm, Kind, LeaseTimesPatch, QueuePatch, TrueUp, present};
+use crate::object::is_default;
+use crate::resource::{Kind, LeaseTimesPatch, QueuePatch, TrueUp, present};
 use crate::{money, object};
-
-pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
-}
 
 /// Declares a request body that ends with the definition of a resource. `serde(flatten)` cannot
 /// share the fields, because it does not work with `deny_unknown_fields`.
@@ -26,18 +22,22 @@ macro_rules! with_definition {
     ($(#[$meta:meta])* $name:ident { $($fields:tt)* }) => {
         #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
         $(#[$meta])*
-        #[serde(deny_unknown_fields)]
+        #[serde(deny_unknown_fields, remote = "Self")]
         #[non_exhaustive]
         pub struct $name {
             $($fields)*
-            /// The region that owns the resource, or `global`. Defaults to the region of the node that
-            /// receives the request. Cannot be changed.
+            /// The region that owns the resource, or `global`. Cannot be changed. Defaults to that of
+            /// its template or plan. Without either, it is required in a cluster of several regions.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub placement: Option<String>,
             /// 1 to 16 limits by name: `[a-z][a-z0-9_]{0,31}`. The names `one`, `load`, `line` and `queue`
-            /// are reserved.
-            #[serde(deserialize_with = "object::map")]
-            pub limits: BTreeMap<String, LimitConfig>,
+            /// are reserved. Required unless a template or plan supplies them.
+            #[serde(
+                default,
+                skip_serializing_if = "BTreeMap::is_empty",
+                deserialize_with = "object::map"
+            )]
+            pub limits: BTreeMap<String, Limit>,
             /// Queue settings.
             #[serde(default, skip_serializing_if = "is_default", deserialize_with = "object::object")]
             pub queue: QueueConfig,
@@ -48,35 +48,39 @@ macro_rules! with_definition {
             #[serde(default, skip_serializing_if = "is_default", deserialize_with = "object::object")]
             pub feedback: FeedbackConfig,
             /// Settings of up to 64 lanes or prefixes. A prefix such as `pro:*` or `*` applies separately
-            /// to each lane without its own settings. The longest one wins.
+            /// to each lane. An entry inherits what it omits from those of shorter prefixes.
             #[serde(
                 default,
-                skip_serializing_if = "BTreeMap::is_empty",
-                deserialize_with = "object::map"
+                skip_serializing_if = "Option::is_none",
+                deserialize_with = "object::given_map"
             )]
-            pub lanes: BTreeMap<String, LaneConfig>,
+            #[schema(nullable = false)]
+            pub lanes: Option<BTreeMap<String, LaneConfig>>,
             /// The way in which leases are granted. Defaults to `committed`.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub grants: Option<Grants>,
             /// Resources that are charged together with each grant, and reject it if they are
             /// exhausted. An entry is a name, or a prefix followed by `{lane}` or `{metadata.KEY}`.
             /// At most 4, including `shadow_budgets`.
-            #[serde(default, skip_serializing_if = "Vec::is_empty")]
-            #[schema(max_items = 4)]
-            pub budgets: Vec<String>,
+            #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "object::given")]
+            #[schema(nullable = false, max_items = 4)]
+            pub budgets: Option<Vec<String>>,
             /// Budgets that are charged but never reject a request.
-            #[serde(default, skip_serializing_if = "Vec::is_empty")]
-            #[schema(max_items = 4)]
-            pub shadow_budgets: Vec<String>,
-            /// Up to 16 prices per million units, in millionths of a currency: 2.50 is 2500000. A key
-            /// is a dimension, `one` for each acquire, or `load` for a scalar load.
+            #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "object::given")]
+            #[schema(nullable = false, max_items = 4)]
+            pub shadow_budgets: Option<Vec<String>>,
+            /// Up to 16 prices per million units, as millionths or currency: 2500000 or `"2.50"`. A key
+            /// is a dimension, `one` for each acquire, or `load` for a scalar load. `input` and
+            /// `output` need `cache_read` too.
             #[serde(
                 default,
-                skip_serializing_if = "BTreeMap::is_empty",
+                skip_serializing_if = "Option::is_none",
                 deserialize_with = "money::prices"
             )]
-            pub prices: BTreeMap<String, u64>,
-            /// Days for which daily usage is kept. Defaults to 0, which records none.
+            #[schema(nullable = false)]
+            pub prices: Option<BTreeMap<String, u64>>,
+            /// Days for which daily usage is kept. 0 records none. Defaults to 35 with prices or
+            /// budgets, and otherwise to 0.
             #[serde(
                 default,
                 skip_serializing_if = "Option::is_none",
@@ -89,14 +93,30 @@ macro_rules! with_definition {
             /// calendar limits.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub regional_copies: Option<bool>,
+            /// Resources only: a template to follow as a plan, or an empty string for none.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub plan: Option<String>,
+            /// As in a response. With it, the other fields go on following their template, except for
+            /// those that have been edited since the read.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub own: Option<Vec<String>>,
+            /// As in a response.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub checksum: Option<String>,
+            /// As in a response.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub uncapped_waits: Option<bool>,
+            /// The paths of the amounts to send as [currency](crate::currency), such as `prices.input`.
+            #[serde(skip)]
+            pub currency: BTreeSet<String>,
         }
     };
 }
 
 with_definition! {
-    /// The definition of a resource.
-    #[schema(as = Resource)]
-    ResourceConfig {}
+    /// The definition of a resource. A put keeps the `budgets`, `shadow_budgets`, `prices`, `lanes`,
+    /// `usage_days`, `regional_copies` and `plan` that it omits. An empty value means none.
+    Resource {}
 }
 
 with_definition! {
@@ -105,9 +125,9 @@ with_definition! {
     #[schema(as = Template)]
     TemplateConfig {
         /// The names that the template applies to: a prefix followed by `*`. The longest prefix
-        /// wins. Cannot be changed.
-        #[serde(rename = "match")]
-        pub pattern: String,
+        /// wins. Cannot be changed. A template without it is only a plan.
+        #[serde(rename = "match", default, skip_serializing_if = "Option::is_none")]
+        pub pattern: Option<String>,
     }
 }
 
@@ -128,21 +148,27 @@ macro_rules! move_definition {
             prices: $from.prices,
             usage_days: $from.usage_days,
             regional_copies: $from.regional_copies,
+            plan: $from.plan,
+            own: $from.own,
+            checksum: $from.checksum,
+            uncapped_waits: $from.uncapped_waits,
+            currency: $from.currency,
         }
     };
 }
 
 impl TemplateConfig {
-    /// Builds a template that applies `resource` to the names that match `pattern`.
+    /// Builds a template that applies `resource` to the names that match `pattern`, or without one
+    /// a plan.
     #[must_use]
-    pub fn new(pattern: impl Into<String>, resource: ResourceConfig) -> Self {
-        move_definition!(resource => Self { pattern: pattern.into(), })
+    pub fn new(pattern: Option<String>, resource: Resource) -> Self {
+        move_definition!(resource => Self { pattern, })
     }
 
     /// Splits the template into its pattern and the definition of its instances.
     #[must_use]
-    pub fn into_parts(self) -> (String, ResourceConfig) {
-        (self.pattern, move_definition!(self => ResourceConfig {}))
+    pub fn into_parts(self) -> (Option<String>, Resource) {
+        (self.pattern, move_definition!(self => Resource {}))
     }
 }
 
@@ -161,24 +187,14 @@ pub enum Grants {
 /// The algorithm of a rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[schema(as = Algorithm)]
 #[non_exhaustive]
-pub enum RateAlgorithm {
+pub enum Algorithm {
     /// At most `quota` in any window.
     SlidingWindow,
     /// At most `burst + quota * t / window` in any time `t`.
     TokenBucket,
     /// At most `quota` in each calendar `period`.
     FixedWindow,
-}
-
-impl From<Algorithm> for RateAlgorithm {
-    fn from(algorithm: Algorithm) -> Self {
-        match algorithm {
-            Algorithm::SlidingWindow => Self::SlidingWindow,
-            Algorithm::TokenBucket => Self::TokenBucket,
-        }
-    }
 }
 
 /// The calendar period of a fixed window.
@@ -201,15 +217,15 @@ pub enum Period {
 /// One limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[schema(as = Limit)]
 #[non_exhaustive]
-pub struct LimitConfig {
+pub struct Limit {
     /// The kind of limit.
     pub kind: Kind,
     /// Rate limits only. Defaults to `fixed_window` with a `period`, otherwise to `sliding_window`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub algorithm: Option<RateAlgorithm>,
-    /// Units per window, or units held at once.
+    pub algorithm: Option<Algorithm>,
+    /// Units per window, or units held at once. In a request, the amounts of a limit on `spend` may
+    /// also be currency, such as `"2.50"`.
     #[serde(deserialize_with = "bounded::<_, 1, LOAD_MAX>")]
     #[schema(minimum = 1, maximum = 9007199254740992u64)]
     pub quota: u64,
@@ -258,7 +274,7 @@ pub struct LimitConfig {
     pub time_zone: Option<String>,
 }
 
-impl LimitConfig {
+impl Limit {
     /// Builds a limit with no optional field set.
     #[must_use]
     pub fn new(kind: Kind, quota: u64) -> Self {
@@ -290,7 +306,8 @@ pub struct QueueConfig {
     )]
     #[schema(nullable = false, minimum = 0, maximum = 1000000)]
     pub max_waiting: Option<u64>,
-    /// Maximum wait in milliseconds. Defaults to 60000.
+    /// Maximum wait in milliseconds. Without it, a request waits for its own `wait_ms`, or for ten
+    /// minutes if that has its largest value.
     #[serde(
         skip_serializing_if = "Option::is_none",
         deserialize_with = "set::<_, 0, DURATION_MS_MAX>"
@@ -359,87 +376,87 @@ pub struct FeedbackConfig {
     pub adaptive: Option<bool>,
 }
 
-with_fail_fast! {
-    /// A JSON merge patch (RFC 7396) of a resource. An absent field is unchanged, `null` restores the
-    /// default, and a `null` limit is removed.
-    #[serde(deny_unknown_fields, default)]
-    #[schema(as = ResourcePatch)]
-    ResourceUpdate {
-        /// Must equal the current placement, which cannot be changed.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        pub placement: Option<String>,
-        /// Limits to change, add, or remove with `null`.
-        #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "object::patched_map")]
-        #[schema(value_type = BTreeMap<String, LimitUpdate>)]
-        pub limits: BTreeMap<String, Option<LimitUpdate>>,
-        /// Queue settings.
-        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
-        #[schema(value_type = Option<QueueUpdate>)]
-        pub queue: Option<Option<QueuePatch>>,
-        /// `queue.fail_fast`. A `null` queue resets it too.
-        #[serde(skip)]
-        pub fail_fast: Option<Option<bool>>,
-        /// Lease settings.
-        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
-        #[schema(value_type = Option<LeaseTimesPatch>)]
-        pub lease: Option<Option<LeaseTimesPatch>>,
-        /// Settings for feedback from the provider.
-        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
-        #[schema(value_type = Option<FeedbackPatch>)]
-        pub feedback: Option<Option<FeedbackPatch>>,
-        /// Lane settings to change, add, or remove with `null`.
-        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "patched_lanes")]
-        #[schema(value_type = Option<BTreeMap<String, LaneUpdate>>)]
-        pub lanes: Option<Option<LanesUpdate>>,
-        /// The way in which leases are granted.
-        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
-        #[schema(value_type = Option<Grants>)]
-        pub grants: Option<Option<Grants>>,
-        /// Replaces the list of budgets.
-        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
-        #[schema(value_type = Option<Vec<String>>)]
-        pub budgets: Option<Option<Vec<String>>>,
-        /// Replaces the list of shadow budgets.
-        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
-        #[schema(value_type = Option<Vec<String>>)]
-        pub shadow_budgets: Option<Option<Vec<String>>>,
-        /// Prices to change, add, or remove with `null`, in millionths.
-        #[serde(
-            skip_serializing_if = "Option::is_none",
-            deserialize_with = "money::patched_prices"
-        )]
-        #[schema(value_type = Option<BTreeMap<String, Option<u64>>>)]
-        pub prices: Option<Option<AmountsUpdate>>,
-        /// Days for which daily usage is kept.
-        #[serde(
-            skip_serializing_if = "Option::is_none",
-            deserialize_with = "patched::<_, 0, USAGE_DAYS_MAX>"
-        )]
-        #[schema(value_type = Option<u64>, minimum = 0, maximum = 400)]
-        pub usage_days: Option<Option<u64>>,
-        /// Lets regional resources use this global budget.
-        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
-        #[schema(value_type = Option<bool>)]
-        pub regional_copies: Option<Option<bool>>,
-    }
-    QueuePatch => QueueUpdate,
-    unchanged: placement, limits, lease, feedback, lanes, grants, budgets, shadow_budgets, prices,
-        usage_days, regional_copies
+/// A JSON merge patch (RFC 7396) of a resource. An absent field is unchanged, `null` restores the
+/// default, and a `null` limit is removed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default, remote = "Self")]
+#[non_exhaustive]
+pub struct ResourcePatch {
+    /// Must equal the current placement, which cannot be changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub placement: Option<String>,
+    /// Limits to change, add, or remove with `null`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "object::patched_map")]
+    #[schema(value_type = BTreeMap<String, LimitPatch>)]
+    pub limits: BTreeMap<String, Option<LimitPatch>>,
+    /// Queue settings.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
+    #[schema(value_type = Option<QueuePatch>)]
+    pub queue: Option<Option<QueuePatch>>,
+    /// Lease settings.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
+    #[schema(value_type = Option<LeaseTimesPatch>)]
+    pub lease: Option<Option<LeaseTimesPatch>>,
+    /// Settings for feedback from the provider.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
+    #[schema(value_type = Option<FeedbackPatch>)]
+    pub feedback: Option<Option<FeedbackPatch>>,
+    /// Lane settings to change, add, or remove with `null`.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "patched_lanes")]
+    #[schema(value_type = Option<BTreeMap<String, LaneUpdate>>)]
+    pub lanes: Option<Option<LanesUpdate>>,
+    /// The way in which leases are granted.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<Grants>)]
+    pub grants: Option<Option<Grants>>,
+    /// Replaces the list of budgets.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<Vec<String>>)]
+    pub budgets: Option<Option<Vec<String>>>,
+    /// Replaces the list of shadow budgets.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<Vec<String>>)]
+    pub shadow_budgets: Option<Option<Vec<String>>>,
+    /// Prices to change, add, or remove with `null`, as millionths or currency.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "money::patched_prices")]
+    #[schema(value_type = Option<BTreeMap<String, Option<u64>>>)]
+    pub prices: Option<Option<AmountsUpdate>>,
+    /// Days for which daily usage is kept.
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "patched::<_, 0, USAGE_DAYS_MAX>"
+    )]
+    #[schema(value_type = Option<u64>, minimum = 0, maximum = 400)]
+    pub usage_days: Option<Option<u64>>,
+    /// Lets regional resources use this global budget.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<bool>)]
+    pub regional_copies: Option<Option<bool>>,
+    /// Resources only: a template to follow as a plan, or `null` for none.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<String>)]
+    pub plan: Option<Option<String>>,
+    /// The paths of own fields that are to follow the template or plan again, such as `budgets` or
+    /// `limits.rpm.quota`. `*` stands for all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub follow: Vec<String>,
+    /// The paths of the amounts to send as [currency](crate::currency), such as `prices.input`.
+    #[serde(skip)]
+    pub currency: BTreeSet<String>,
 }
 
 /// A merge patch of one limit. The fields have the same meaning as in a limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
-#[schema(as = LimitPatch)]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the fields are those of LimitConfig")]
-pub struct LimitUpdate {
+#[expect(missing_docs, reason = "the fields are those of Limit")]
+pub struct LimitPatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
     #[schema(value_type = Option<Kind>)]
     pub kind: Option<Option<Kind>>,
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
-    #[schema(value_type = Option<RateAlgorithm>)]
-    pub algorithm: Option<Option<RateAlgorithm>>,
+    #[schema(value_type = Option<Algorithm>)]
+    pub algorithm: Option<Option<Algorithm>>,
     #[serde(
         skip_serializing_if = "Option::is_none",
         deserialize_with = "patched::<_, 1, LOAD_MAX>"
@@ -517,15 +534,13 @@ mod tests {
         for body in
             [json!({"limits": limits}), json!({"limits": limits, "queue": {"max_waiting": 1}})]
         {
-            assert_eq!(
-                to_value(from_value::<ResourceConfig>(body.clone()).unwrap()).unwrap(),
-                body
-            );
+            assert_eq!(to_value(from_value::<Resource>(body.clone()).unwrap()).unwrap(), body);
         }
         let patch = json!({
+            "queue": {"fail_fast": null},
             "feedback": {"max_pause_ms": null},
             "lanes": {"a": null, "b": {"max": {"tpm": null, "rpm": 1}, "reserve": null}},
         });
-        assert_eq!(to_value(from_value::<ResourceUpdate>(patch.clone()).unwrap()).unwrap(), patch);
+        assert_eq!(to_value(from_value::<ResourcePatch>(patch.clone()).unwrap()).unwrap(), patch);
     }
 }

@@ -5,10 +5,10 @@
 
 use ratequeue_limiter as limiter;
 
-use crate::config::{Grants, Period, RateAlgorithm};
-use crate::detail::{FeedbackSettings, LimitDetail};
+use crate::config::{Algorithm, Grants, Period};
 use crate::feedback::RequestOutcome;
 use crate::resource::{Kind, TrueUp};
+use crate::view::{FeedbackSettings, LimitView};
 
 impl From<Kind> for limiter::Kind {
     fn from(wire: Kind) -> Self {
@@ -19,12 +19,12 @@ impl From<Kind> for limiter::Kind {
     }
 }
 
-impl From<RateAlgorithm> for limiter::Algorithm {
-    fn from(wire: RateAlgorithm) -> Self {
+impl From<Algorithm> for limiter::Algorithm {
+    fn from(wire: Algorithm) -> Self {
         match wire {
-            RateAlgorithm::SlidingWindow => Self::SlidingWindow,
-            RateAlgorithm::TokenBucket => Self::TokenBucket,
-            RateAlgorithm::FixedWindow => Self::FixedWindow,
+            Algorithm::SlidingWindow => Self::SlidingWindow,
+            Algorithm::TokenBucket => Self::TokenBucket,
+            Algorithm::FixedWindow => Self::FixedWindow,
         }
     }
 }
@@ -70,7 +70,7 @@ impl From<RequestOutcome> for limiter::WorkOutcome {
     }
 }
 
-impl From<&limiter::LimitSpec> for LimitDetail {
+impl From<&limiter::LimitSpec> for LimitView {
     fn from(spec: &limiter::LimitSpec) -> Self {
         let limiter::LimitDraft {
             kind: _,

@@ -7,9 +7,10 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::error::ErrorCode;
+use crate::feedback::Pause;
+use crate::object::is_default;
 
-/// Declares an enum of event kinds with their wire names.
+/// Declares the enum of event kinds with their wire names.
 macro_rules! kinds {
     ($(#[$meta:meta])* $kind:ident { $($(#[$doc:meta])* $variant:ident => $name:tt;)* }) => {
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
@@ -47,24 +48,11 @@ macro_rules! kinds {
     };
 }
 
-macro_rules! event_kinds {
-    (original { $($original:tt)* } added { $($added:tt)* }) => {
-        kinds! {
-            /// The event kinds of version 0.1. [`EventType`] has all of them.
-            EventKind { $($original)* }
-        }
-        kinds! {
-            /// The kind of an event.
-            #[schema(as = EventKind)]
-            #[non_exhaustive]
-            EventType { $($original)* $($added)* }
-        }
-    };
-}
-
 // Append new kinds at the end: nodes exchange a kind as its index.
-event_kinds! {
-    original {
+kinds! {
+    /// The kind of an event.
+    #[non_exhaustive]
+    EventKind {
         /// A lease joined the queue.
         Queued => "queued";
         /// A lease was granted.
@@ -87,8 +75,6 @@ event_kinds! {
         Deleted => "deleted";
         /// A group elected a new leader.
         LeaderChanged => "leader_changed";
-    }
-    added {
         /// The resource was paused, or its pause changed.
         Paused => "paused";
         /// The pause ended.
@@ -113,10 +99,12 @@ pub struct UnknownKind {
 }
 
 /// An event, identified by its position in the log of its group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct Event {
     /// The kind of event.
-    pub kind: EventKind,
+    #[schema(value_type = EventKind)]
+    pub kind: String,
     /// The group whose log contains the event.
     pub group: String,
     /// The log entry that caused the event.
@@ -125,27 +113,63 @@ pub struct Event {
     pub ordinal: u32,
     /// Approximate time in Unix milliseconds, by the clock of the reporting node.
     pub at_ms: u64,
-    /// The resource; absent for `leader_changed`.
+    /// The resource. Absent for `leader_changed` and for an event about a template.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resource: Option<String>,
+    /// `limit_changed` and `deleted`: the template, if the event is about one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub template: Option<String>,
     /// The lease id, for an event about a lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// The load of the lease or acquire, summed over its dimensions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<u64>,
+    /// `released` and `expired`: the reported usage, summed over its dimensions. `usage_set`: the
+    /// new usage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used: Option<u64>,
+    /// `released` and `expired`: the usage by dimension.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub dimensions: BTreeMap<String, u64>,
+    /// `released` and `expired`: the spend in millionths, if the lease had prices.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spend: Option<u64>,
     /// The priority of the lease or acquire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
+    /// The lane of the lease or acquire, unless it is `default`. `usage_set`: the lane whose ceiling
+    /// was set, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lane: Option<String>,
     /// `granted`: the fencing token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fencing_token: Option<u64>,
     /// `granted`: milliseconds spent in the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waited_ms: Option<u64>,
+    /// `granted`: a node granted the lease from a block. The event follows the grant.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub fast: bool,
     /// `rejected`: the error code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<ErrorCode>,
+    #[schema(value_type = Option<crate::ErrorCode>)]
+    pub reason: Option<String>,
+    /// `rejected`: the budget that caused the rejection, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub budget: Option<String>,
+    /// `paused`: the pause that is now in effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<Pause>,
+    /// `paced` and `usage_set`: the name of the limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<String>,
+    /// `paced`: the new pace. Absent if the limit is back at its quota.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pace: Option<u64>,
+    /// `paced`: the reason for `pace`, as in `pace_cause` of the statistics.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
     /// `limit_changed`: the new version of the resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
@@ -158,6 +182,9 @@ pub struct Event {
     /// Waiting leases after the event. Absent once the resource is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue_depth: Option<u64>,
+    /// Those among them that also wait for an earlier resource of their pool.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub queue_duplicates: u64,
     /// Held leases after the event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<u64>,
@@ -192,7 +219,7 @@ mod tests {
 
     #[test]
     fn event_kinds_round_trip() {
-        for kind in EventType::ALL {
+        for kind in EventKind::ALL {
             assert_eq!(kind.as_str().parse(), Ok(*kind));
             assert_eq!(serde_json::to_value(kind).ok(), Some(kind.as_str().into()));
         }

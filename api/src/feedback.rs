@@ -6,8 +6,7 @@ use ratequeue_limiter::caps::{DURATION_MS_MAX, LOAD_MAX};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::batch::ReleaseItem;
-use crate::lease::{ExtendRequest, Load, ReleaseRequest};
+use crate::lease::Load;
 use crate::number::{bounded, optional};
 use crate::{money, object};
 
@@ -148,14 +147,12 @@ macro_rules! with_feedback {
 
 with_feedback! {
     /// Releases a lease. An empty body keeps its charge.
-    #[schema(as = ReleaseRequest)]
-    ReleaseOptions {} + billed
+    ReleaseRequest {} + billed
 }
 
 with_feedback! {
     /// Extends a held lease, reports its usage so far, or both.
-    #[schema(as = ExtendRequest)]
-    ExtendOptions {
+    ExtendRequest {
         /// New time to live from now, in milliseconds, capped at the resource's `max_ttl_ms`. When
         /// absent, a request with `used`, `outcome` or `observed` keeps the deadline, and any other
         /// request gets the resource's default.
@@ -171,18 +168,17 @@ with_feedback! {
 
 with_feedback! {
     /// One release in a batch.
-    #[schema(as = ReleaseItem)]
-    ReleaseItemOptions {
+    ReleaseItem {
         /// The lease id.
         pub id: String,
     } + billed
 }
 
-impl ReleaseItemOptions {
+impl ReleaseItem {
     /// Builds the batch item that is equivalent to a single release.
     #[must_use]
-    pub fn new(id: String, options: ReleaseOptions) -> Self {
-        let ReleaseOptions {
+    pub fn new(id: String, request: ReleaseRequest) -> Self {
+        let ReleaseRequest {
             billed,
             counted,
             counted_window_ms,
@@ -193,7 +189,7 @@ impl ReleaseItemOptions {
             outcome,
             retry_after_ms,
             observed,
-        } = options;
+        } = request;
         Self {
             id,
             billed,
@@ -211,7 +207,7 @@ impl ReleaseItemOptions {
 
     /// Splits the item into the lease id and the body of the equivalent single release.
     #[must_use]
-    pub fn into_parts(self) -> (String, ReleaseOptions) {
+    pub fn into_parts(self) -> (String, ReleaseRequest) {
         let Self {
             id,
             billed,
@@ -227,7 +223,7 @@ impl ReleaseItemOptions {
         } = self;
         (
             id,
-            ReleaseOptions {
+            ReleaseRequest {
                 billed,
                 counted,
                 counted_window_ms,
@@ -243,33 +239,15 @@ impl ReleaseItemOptions {
     }
 }
 
-impl ExtendOptions {
+impl ExtendRequest {
     /// Splits the request into `ttl_ms` and the fields that it shares with a release.
     #[must_use]
-    pub fn into_parts(self) -> (Option<u64>, ReleaseOptions) {
+    pub fn into_parts(self) -> (Option<u64>, ReleaseRequest) {
         let Self { ttl_ms, used, outcome, retry_after_ms, observed } = self;
         (
             ttl_ms,
-            ReleaseOptions { used, outcome, retry_after_ms, observed, ..ReleaseOptions::default() },
+            ReleaseRequest { used, outcome, retry_after_ms, observed, ..ReleaseRequest::default() },
         )
-    }
-}
-
-impl From<ReleaseRequest> for ReleaseOptions {
-    fn from(ReleaseRequest { used }: ReleaseRequest) -> Self {
-        Self { used, ..Self::default() }
-    }
-}
-
-impl From<ExtendRequest> for ExtendOptions {
-    fn from(ExtendRequest { ttl_ms }: ExtendRequest) -> Self {
-        Self { ttl_ms, ..Self::default() }
-    }
-}
-
-impl From<ReleaseItem> for ReleaseItemOptions {
-    fn from(ReleaseItem { id, used }: ReleaseItem) -> Self {
-        Self { id, used, ..Self::default() }
     }
 }
 

@@ -23,9 +23,11 @@ pub struct LaneConfig {
     )]
     #[schema(minimum = 1, maximum = 1000)]
     pub weight: Option<u64>,
-    /// The most that the lane may use of each named limit.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "amounts")]
-    pub max: BTreeMap<String, u64>,
+    /// The most that the lane may use of each named limit. It adds to the ceilings of shorter
+    /// prefixes, unless it is empty, which means none.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "given_amounts")]
+    #[schema(nullable = false)]
+    pub max: Option<BTreeMap<String, u64>>,
     /// The part of each named limit that other lanes cannot take. Not allowed for a prefix.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "amounts")]
     pub reserve: BTreeMap<String, u64>,
@@ -75,9 +77,9 @@ pub struct LaneUpdate {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the fields are those of LaneConfig")]
-pub struct LaneDetail {
+pub struct LaneView {
     pub weight: u64,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default)]
     pub max: BTreeMap<String, u64>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reserve: BTreeMap<String, u64>,
@@ -113,6 +115,12 @@ struct Unique<T>(#[serde(deserialize_with = "object::unique")] BTreeMap<String, 
 
 fn amounts<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, u64>, D::Error> {
     Ok(object::unique(d)?.into_iter().map(|(limit, Amount(n))| (limit, n)).collect())
+}
+
+fn given_amounts<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<Option<BTreeMap<String, u64>>, D::Error> {
+    amounts(d).map(Some)
 }
 
 fn patched_amounts<'de, D: Deserializer<'de>>(

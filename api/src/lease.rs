@@ -1,10 +1,10 @@
-//! Request and response bodies for leases.
+//! Leases, their load, and the response to a release.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use ratequeue_limiter::caps::{
-    DIMENSIONS_PER_LOAD_MAX, DURATION_MS_MAX, LOAD_MAX, METADATA_BYTES_MAX, METADATA_PAIRS_MAX,
+    DIMENSIONS_PER_LOAD_MAX, LOAD_MAX, METADATA_BYTES_MAX, METADATA_PAIRS_MAX,
 };
 use ratequeue_limiter::{LimitName, Metadata};
 use serde::de::value::StrDeserializer;
@@ -12,11 +12,10 @@ use serde::de::{Deserializer, Error, MapAccess, Unexpected, Visitor};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-#[doc(hidden)]
-pub use crate::compat::lease::{AcquireRequest, ReleaseRequest};
 use crate::lenient;
-use crate::number::optional;
+use crate::object::is_default;
 use crate::object::unique;
+use crate::quota::{self, LimitStatus};
 
 pub(crate) fn metadata<'de, D: Deserializer<'de>>(
     d: D,
@@ -102,20 +101,6 @@ impl<'de> Visitor<'de> for LoadVisitor {
     }
 }
 
-/// Sets a new deadline for a held lease.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct ExtendRequest {
-    /// Time to live from now, in milliseconds, capped at the resource's `max_ttl_ms`. Defaults to
-    /// its `default_ttl_ms`.
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        deserialize_with = "optional::<_, 1, DURATION_MS_MAX>"
-    )]
-    #[schema(minimum = 1, maximum = 2678400000u64)]
-    pub ttl_ms: Option<u64>,
-}
-
 /// The state of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -145,6 +130,7 @@ impl lenient::Fallback for LeaseState {
 
 /// A lease. Its state determines which fields are present.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct Lease {
     /// The lease id, which never changes.
     pub id: String,
@@ -192,10 +178,95 @@ pub struct Lease {
     /// The metadata of the acquire. Absent in the response to an acquire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<BTreeMap<String, String>>,
+    /// Held: milliseconds since the grant, which is when the rate limits were charged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub granted_ago_ms: Option<u64>,
+    /// Waiting: the lease was granted and keeps its concurrency slots, but its grant was not
+    /// delivered in time, so it waits to be charged against the rate limits again. A list shows
+    /// it as held.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub deferred: bool,
+    /// Waiting, in a list: the queue skips this lease while its client is disconnected.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub skipped: bool,
+    /// Waiting or deferred, in a list: the causes of the wait, named like `violated` in an error.
+    /// `queue:reserved` means that other lanes reserve what is left of a limit.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blocked_by: Vec<String>,
+    /// The lane, unless it is `default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lane: Option<String>,
+    /// Waiting, for a pool: the resources in whose queues the lease waits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub any_of: Vec<String>,
+    /// The lease was granted from a node's memory. Do not fence with its token.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub fast: bool,
+    /// Held: the charges by budget and limit.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub budgets: BTreeMap<String, BTreeMap<String, u64>>,
+    /// Held: the shadow budgets that would have rejected the request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub over_budget: Vec<String>,
+    /// Held: the spend charged so far, in millionths. Present if the resource had prices at the
+    /// grant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spend: Option<u64>,
+    /// Likely mistakes in the request, such as a dimension that no limit counts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// Held, in a batch: the `RateLimit` header that the item would have had alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ratelimit: Option<String>,
+}
+
+impl Lease {
+    /// Builds a lease with no optional field set.
+    #[must_use]
+    pub fn new(id: String, resource: String, state: LeaseState) -> Self {
+        Self {
+            id,
+            resource,
+            state,
+            fencing_token: None,
+            charged: None,
+            expires_in_ms: None,
+            waited_ms: None,
+            held_ms: None,
+            log_index: None,
+            position: None,
+            load_ahead: None,
+            retry_after_ms: None,
+            ended_index: None,
+            load: None,
+            priority: None,
+            metadata: None,
+            granted_ago_ms: None,
+            deferred: false,
+            skipped: false,
+            blocked_by: Vec::new(),
+            lane: None,
+            any_of: Vec::new(),
+            fast: false,
+            budgets: BTreeMap::new(),
+            over_budget: Vec::new(),
+            spend: None,
+            warnings: Vec::new(),
+            ratelimit: None,
+        }
+    }
+
+    /// Returns the quota that remained after the grant, if the client's acquire returned this lease.
+    /// A key is the name of a limit, `lane:LIMIT` for a ceiling, or `budget:NAME:LIMIT`.
+    #[must_use]
+    pub fn limits(&self) -> BTreeMap<String, LimitStatus> {
+        quota::parse(self.ratelimit.as_deref())
+    }
 }
 
 /// The response to a release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct Released {
     /// The lease id.
     pub id: String,
@@ -206,46 +277,19 @@ pub struct Released {
     pub refunded: BTreeMap<String, u64>,
     /// The units debited from each limit in addition to the charge, omitting zeros.
     pub debited: BTreeMap<String, u64>,
+    /// The final spend in millionths. Present if the resource had prices at the grant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spend: Option<u64>,
+    /// Likely mistakes in the request, such as a dimension that no limit counts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn read(json: &str) -> serde_json::Result<AcquireRequest> {
-        serde_json::from_str(json)
-    }
-
-    #[test]
-    fn an_empty_body_has_the_defaults() {
-        let request = read("{}").unwrap();
-        assert_eq!(request, AcquireRequest::default());
-        assert_eq!(request.hold_ms, 20_000);
-    }
-
-    #[test]
-    fn an_invalid_acquire_request_names_its_error() {
-        for (json, part) in [
-            (r#"{"load":-1}"#, "0 to 9007199254740992"),
-            (r#"{"load":1.5}"#, "0 to 9007199254740992"),
-            (r#"{"load":"1"}"#, "0 to 9007199254740992"),
-            (r#"{"load":9007199254740993}"#, "0 to 9007199254740992"),
-            (r#"{"load":{"a":-1}}"#, "0 to 9007199254740992"),
-            (r#"{"load":{"a":{"b":1}}}"#, "a whole number"),
-            (r#"{"load":{"A":1}}"#, "dimension name"),
-            (r#"{"load":{"a":1,"a":2}}"#, "twice"),
-            (r#"{"load":{"a":9007199254740992,"b":1}}"#, "a sum of at most"),
-            (r#"{"wait_ms":2678400001}"#, "0 to 2678400000"),
-            (r#"{"hold_ms":30001}"#, "0 to 30000"),
-            (r#"{"priority":10}"#, "0 to 9"),
-            (r#"{"ttl_ms":0}"#, "1 to 2678400000"),
-            (r#"{"waitms":1}"#, "unknown field `waitms`"),
-            (r#"{"metadata":{"a":1}}"#, "string"),
-        ] {
-            match read(json) {
-                Err(error) => assert!(error.to_string().contains(part), "{json}: {error}"),
-                Ok(_) => panic!("{json} was read"),
-            }
-        }
+impl Released {
+    /// Builds the response to a release that corrected no charge.
+    #[must_use]
+    pub fn new(id: String, state: LeaseState) -> Self {
+        let (refunded, debited) = (BTreeMap::new(), BTreeMap::new());
+        Self { id, state, refunded, debited, spend: None, warnings: Vec::new() }
     }
 }

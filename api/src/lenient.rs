@@ -3,8 +3,6 @@
 //! Some types appear in both requests and responses. They reject unknown fields, which is right
 //! for a request, so a response reads them through these functions.
 
-use std::collections::BTreeMap;
-
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error, Visitor};
 use serde_json::{Map, Value};
 
@@ -61,15 +59,7 @@ pub(crate) fn list<'de, D: Deserializer<'de>, T: DeserializeOwned>(
     Ok(Vec::deserialize(d)?.into_iter().filter_map(|item| known(item).ok()).collect())
 }
 
-/// Reads a map, skipping the entries that this version cannot represent.
-pub(crate) fn map<'de, D: Deserializer<'de>, T: DeserializeOwned>(
-    d: D,
-) -> Result<BTreeMap<String, T>, D::Error> {
-    let entries = BTreeMap::<String, Value>::deserialize(d)?.into_iter();
-    Ok(entries.filter_map(|(name, value)| Some((name, known(value).ok()?))).collect())
-}
-
-/// An enum that cannot gain a variant, and the variant that stands in for unknown values.
+/// An enum with a variant that stands in for unknown values.
 pub(crate) trait Fallback: DeserializeOwned {
     const FALLBACK: Self;
 }
@@ -85,7 +75,7 @@ mod tests {
     use serde_json::{from_value, json};
 
     use crate::key::{KeyAction, KeyScope, KeyView};
-    use crate::{Lease, LeaseState, Problem, Resource, ResourceDetail, ResourceView};
+    use crate::{Lease, LeaseState, Problem, Resource, ResourceView};
 
     #[test]
     fn a_resource_with_future_fields_is_read_but_a_request_with_them_is_not() {
@@ -98,11 +88,9 @@ mod tests {
             "limits": limits, "queue": {"max_waiting": 3, "future": 1}, "lease": {"future": 1},
         });
 
-        let released: ResourceView = from_value(view.clone()).unwrap();
-        assert_eq!(released.limits.keys().collect::<Vec<_>>(), ["tpm"]);
-        assert_eq!(released.queue.max_waiting, 3);
-        let detail: ResourceDetail = from_value(view).unwrap();
-        assert_eq!(detail.limits["day"].kind, "calendar");
+        let view: ResourceView = from_value(view).unwrap();
+        assert_eq!((view.limits["tpm"].quota, view.queue.max_waiting), (5, 3));
+        assert_eq!(view.limits["day"].kind, "calendar");
         assert!(from_value::<Resource>(json!({"limits": {"tpm": limits["tpm"]}})).is_err());
     }
 

@@ -5,14 +5,11 @@
 //! error that names the allowed values. Responses are parsed leniently, so that a client keeps
 //! working against a newer server.
 //!
-//! The types of version 0.1 are exhaustive, so adding a field or a variant would break programs
-//! that use them. They are frozen, and each one that the API has outgrown has a
-//! `#[non_exhaustive]` successor. Build a successor with `default()` or `new()` and set its fields.
-//! Superseded types and methods keep working at their paths, but are hidden from this documentation.
-//! [`ErrorCode`] is frozen too: [`Problem::code_name`] returns a newer code, and
-//! [`Problem::budget`] the budget that caused an error.
+//! Build a `#[non_exhaustive]` type with `default()` or `new()`, and set its fields. An error code of
+//! a newer server reads as [`ErrorCode::Unknown`], and [`Problem::code_name`] returns its name.
 //!
-//! Money is an integer number of millionths of a currency: 2.50 is 2500000.
+//! Money is an integer number of millionths of a currency: 2.50 is 2500000. A request can also
+//! spell it as [`currency`].
 
 pub mod acquire;
 pub mod batch;
@@ -20,11 +17,10 @@ pub mod caps;
 #[cfg(feature = "client")]
 pub mod client;
 pub mod cluster;
-mod compat;
 pub mod config;
 mod convert;
+pub mod currency;
 pub mod daily;
-pub mod detail;
 pub mod error;
 pub mod event;
 pub mod feedback;
@@ -38,13 +34,13 @@ pub mod name;
 mod number;
 pub mod object;
 pub mod path;
-mod queue;
 mod quota;
 pub mod resource;
 mod secret;
 pub mod series;
 pub mod template;
 pub mod usage;
+pub mod view;
 pub mod watch;
 
 /// Compiles the examples of the manual.
@@ -52,17 +48,13 @@ pub mod watch;
 #[doc = include_str!("../../docs/clients/rust.md")]
 struct Manual;
 
-pub use acquire::AcquireOptions;
-pub use config::{LimitConfig, ResourceConfig, ResourceUpdate};
-pub use detail::{LeaseDetail, ReleasedDetail, ResourceDetail};
+pub use acquire::AcquireRequest;
+pub use config::{Limit, Resource, ResourcePatch};
 pub use error::{ErrorCode, Problem};
-pub use feedback::{ExtendOptions, Pause, PauseRequest, ReleaseOptions, RequestOutcome};
-#[doc(hidden)]
-pub use lease::{AcquireRequest, ReleaseRequest};
-pub use lease::{ExtendRequest, Lease, LeaseState, Load, Released};
+pub use feedback::{ExtendRequest, Pause, PauseRequest, ReleaseRequest, RequestOutcome};
+pub use lease::{Lease, LeaseState, Load, Released};
 pub use quota::LimitStatus;
-#[doc(hidden)]
-pub use resource::{Limit, Resource, ResourcePatch, ResourceView};
 pub use resource::{List, Queue};
 pub use secret::Secret;
-pub use template::{TemplateConfig, TemplateDetail};
+pub use template::{TemplateConfig, TemplateView};
+pub use view::ResourceView;

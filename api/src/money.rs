@@ -15,13 +15,17 @@ struct Price(u64);
 impl<'de> Deserialize<'de> for Price {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         bounded::<D, 0, LOAD_MAX>(d).map(Self).map_err(|error| {
-            D::Error::custom(format!("{error}. Prices are in millionths: 2.50 is 2500000"))
+            D::Error::custom(format!(
+                "{error}. A price is millionths, such as 2500000, or currency, such as \"2.50\""
+            ))
         })
     }
 }
 
-pub(crate) fn prices<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, u64>, D::Error> {
-    Ok(object::unique(d)?.into_iter().map(|(key, Price(n))| (key, n)).collect())
+pub(crate) fn prices<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<Option<BTreeMap<String, u64>>, D::Error> {
+    Ok(Some(object::unique(d)?.into_iter().map(|(key, Price(n))| (key, n)).collect()))
 }
 
 pub(crate) fn patched_prices<'de, D: Deserializer<'de>>(

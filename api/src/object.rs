@@ -7,6 +7,11 @@ use std::marker::PhantomData;
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 
+/// Returns true for a field that a body omits.
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
 /// A value that must be a JSON object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Object<T>(pub T);
@@ -103,6 +108,20 @@ pub(crate) fn map<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 ) -> Result<BTreeMap<String, T>, D::Error> {
     let map: BTreeMap<String, Object<T>> = unique(d)?;
     Ok(map.into_iter().map(|(name, Object(value))| (name, value)).collect())
+}
+
+/// Reads a field that may be absent, but not `null`.
+pub(crate) fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    d: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(d).map(Some)
+}
+
+/// Like [`given`], for a [`map`].
+pub(crate) fn given_map<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    d: D,
+) -> Result<Option<BTreeMap<String, T>>, D::Error> {
+    map(d).map(Some)
 }
 
 /// Reads a map whose values are objects or `null`.

@@ -1,14 +1,10 @@
-//! The parts of a resource that have not changed since version 0.1, and the page of a list.
+//! The kinds of limits, the queue and lease settings of a resource, and the page of a list.
 
 use ratequeue_limiter::caps::{CLAIM_MS_MAX, DURATION_MS_MAX, MAX_WAITING_MAX};
 use ratequeue_limiter::{LeaseSpec, QueueSpec};
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
-#[doc(hidden)]
-pub use crate::compat::resource::{
-    Algorithm, Limit, LimitPatch, Resource, ResourcePatch, ResourceView,
-};
 use crate::number::{bounded, patched};
 
 /// The kind of a limit.
@@ -35,7 +31,8 @@ pub enum TrueUp {
 
 /// Queue settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
+#[non_exhaustive]
 pub struct Queue {
     /// Maximum number of waiting leases.
     #[serde(deserialize_with = "bounded::<_, 0, { MAX_WAITING_MAX as u64 }>")]
@@ -50,6 +47,10 @@ pub struct Queue {
     #[serde(deserialize_with = "bounded::<_, 0, CLAIM_MS_MAX>")]
     #[schema(minimum = 0, maximum = 60000)]
     pub claim_ms: u64,
+    /// True if a request that cannot be granted within its wait is rejected on arrival. Absent
+    /// when false.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub fail_fast: bool,
 }
 
 impl Default for Queue {
@@ -59,6 +60,7 @@ impl Default for Queue {
             max_waiting: u64::from(spec.max_waiting),
             max_wait_ms: spec.max_wait_ms,
             claim_ms: spec.claim_ms,
+            fail_fast: false,
         }
     }
 }
@@ -87,6 +89,7 @@ impl Default for LeaseTimes {
 /// A merge patch of the queue settings.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
 pub struct QueuePatch {
     /// As in the queue settings.
     #[serde(
@@ -109,6 +112,10 @@ pub struct QueuePatch {
     )]
     #[schema(value_type = Option<u64>, minimum = 0, maximum = 60000)]
     pub claim_ms: Option<Option<u64>>,
+    /// As in the queue settings.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<bool>)]
+    pub fail_fast: Option<Option<bool>>,
 }
 
 /// A merge patch of the lease settings.

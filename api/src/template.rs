@@ -6,35 +6,35 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use crate::config::TemplateConfig;
-use crate::config::is_default;
-use crate::detail::ResourceDetail;
 use crate::feedback::Pause;
+use crate::object::is_default;
+use crate::view::ResourceView;
 
 /// A template, with all defaults filled in.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = TemplateView)]
 #[non_exhaustive]
-pub struct TemplateDetail {
+pub struct TemplateView {
     /// The name of the template, and the definition of its instances.
     #[serde(flatten)]
     #[schema(inline)]
-    pub base: ResourceDetail,
-    /// The names that the template applies to: a prefix followed by `*`.
-    #[serde(rename = "match")]
-    pub pattern: String,
-    /// Number of instances that exist now. An idle instance is evicted within a minute.
+    pub base: ResourceView,
+    /// The names that the template applies to: a prefix followed by `*`. Absent for a plan.
+    #[serde(rename = "match", default, skip_serializing_if = "Option::is_none")]
+    pub pattern: Option<String>,
+    /// Number of instances that exist now, and of resources that have the template as their plan.
+    /// An idle instance is evicted within a minute.
     pub instances: u64,
 }
 
-impl Deref for TemplateDetail {
-    type Target = ResourceDetail;
-    fn deref(&self) -> &ResourceDetail {
+impl Deref for TemplateView {
+    type Target = ResourceView;
+    fn deref(&self) -> &ResourceView {
         &self.base
     }
 }
 
-impl DerefMut for TemplateDetail {
-    fn deref_mut(&mut self) -> &mut ResourceDetail {
+impl DerefMut for TemplateView {
+    fn deref_mut(&mut self) -> &mut ResourceView {
         &mut self.base
     }
 }

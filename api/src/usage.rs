@@ -1,21 +1,21 @@
 //! Reading and correcting the usage of limits and lanes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ratequeue_limiter::caps::LOAD_MAX;
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
-use crate::detail::LimitStatsDetail;
 use crate::number::bounded;
 use crate::object;
+use crate::watch::LimitStats;
 
 /// The usage of a resource's limits, and of one lane's parts of them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct Usage {
     /// Usage by limit name, over all lanes.
-    pub limits: BTreeMap<String, LimitStatsDetail>,
+    pub limits: BTreeMap<String, LimitStats>,
     /// Milliseconds until each fixed window resets, by limit name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resets_in_ms: BTreeMap<String, u64>,
@@ -56,15 +56,19 @@ pub struct LaneLimit {
 
 /// Replaces the usage of rate limits, or of a lane's ceilings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, remote = "Self")]
 #[non_exhaustive]
 pub struct UsageUpdate {
-    /// The units that count as granted now, by limit name. Each is at most the limit's quota.
+    /// The units that count as granted now, by limit name. Only spend can exceed the quota.
+    /// Spend may also be currency, such as `"2.50"`.
     #[serde(deserialize_with = "units")]
     pub used: BTreeMap<String, u64>,
     /// The lane whose ceilings are set. Without it, the limits themselves are set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lane: Option<String>,
+    /// The paths of the amounts to send as [currency](crate::currency), such as `used.balance`.
+    #[serde(skip)]
+    pub currency: BTreeSet<String>,
 }
 
 fn units<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, u64>, D::Error> {

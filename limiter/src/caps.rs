@@ -173,6 +173,20 @@ pub const TEMPLATE_CHANGES_MAX: usize = 256;
 pub const INSTANCE_LINGER_US: u64 = 30_000_000;
 /// The interval at which unused instances are evicted, in microseconds.
 pub const INSTANCE_EVICTION_US: u64 = 16_000_000;
+/// The names that an edit of a template examines within its log entry.
+pub const REVIEWED_PER_COMMAND_MAX: usize = 128;
+/// The stored size of a definition. Any valid spec fits, but removed entries take space too.
+pub const DEFINITION_BYTES_MAX: usize = 40 * 1024;
+/// The stored size of a busy adaptive limit, which keeps four sliding windows.
+pub const ADAPTIVE_LIMIT_BYTES: usize = 5_632;
+/// The stored size of a resource's spec, own fields and adaptive limits. A record has 128 KiB.
+pub const RESOURCE_BYTES_MAX: usize = 120 * 1024;
+/// The shortest window whose usage is discarded only on request: one day.
+pub const LASTING_WINDOW_MS_MIN: u64 = 24 * 60 * 60 * 1000;
+/// The wait of a request without a timeout, unless the resource sets `max_wait_ms`: ten minutes.
+pub const WAIT_MS_DEFAULT: u64 = 10 * 60 * 1000;
+/// The default of `usage_days` for a resource with prices or budgets.
+pub const USAGE_DAYS_BILLED: u64 = 35;
 /// Distinct pairs of a period and a time zone in one group.
 pub const CALENDARS_MAX: usize = 512;
 /// Characters of the name of a time zone.
@@ -275,6 +289,8 @@ pub const USAGE_EXPIRY_US: u64 = 60_000_000;
 pub const CLOCK_SKEW_MS: u64 = 300_000;
 /// The time for which a jump of the wall clock is retained through later periods, in milliseconds.
 pub const CLOCK_JUMP_KEPT_MS: u64 = 3_600_000;
+/// Periods that a calendar can return to, and earlier generations whose usage a fixed window keeps.
+pub const EARLIER_PERIODS_MAX: usize = 16;
 /// The leader corrects the estimated end of a calendar period that is off by more milliseconds.
 pub const PERIOD_END_ERROR_MS: u64 = 1_000;
 /// Views or reported budgets in one command. [`SYNC_BYTES_MAX`] bounds it too.

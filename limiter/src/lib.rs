@@ -48,10 +48,11 @@ pub use model::block::{
 pub use model::budget::{Ineligible, Unpriced};
 pub use model::calendar::{BeginPeriod, Calendar, CalendarPeriod};
 pub use model::command::{
-    Acquire, Basis, BudgetScope, Call, Cancel, ChangeKey, ClaimName, Command, Condition,
-    DeleteResource, Detach, Extend, FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource,
-    Pause, PutClaimed, PutResource, Reattach, Recharge, Release, Resume, SetUsage, UnclaimName,
+    Acquire, Basis, Call, Cancel, ChangeKey, ClaimName, Command, DeleteResource, Detach, Extend,
+    FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource, Pause, PutClaimed, PutResource,
+    Reattach, Recharge, Release, Resume, SetUsage, UnclaimName,
 };
+pub use model::condition::{BudgetScope, Condition};
 pub use model::copies::{
     Amount, BudgetReport, BudgetView, ChargeBudgets, LimitView, Receipt, SyncBudgets,
 };
@@ -59,6 +60,8 @@ pub use model::daily::{
     DeleteUsage, DeletedUsage, GapCause, RegionRemoval, RowKind, UsageCursor, UsageFilter,
     UsageGap, UsageKey, UsagePeriod, UsageRow, month_of,
 };
+pub use model::definition::{Amounts, Definition, Entries, LaneFields, Paths, QueueFields};
+pub use model::edit::{Change, Edit, EditAttempt, Loss, Omitted};
 pub use model::event::{
     BucketChange, BudgetEvent, Corrections, EndDetails, Event, EventKind, QueueCounts, Rejection,
     UsageChange,
@@ -70,11 +73,12 @@ pub use model::lane::{LaneAmounts, LaneSpec, LaneUsage};
 pub use model::lease_id::{BadLeaseId, LeaseId};
 pub use model::level::{
     Features, LEVEL_BATCH, LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_COUNTED_WINDOW,
-    LEVEL_DELETE_USAGE, LEVEL_ENDINGS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FEES,
-    LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX, LEVEL_MONTHS, LEVEL_NAMES, LEVEL_NOISE, LEVEL_PACE,
-    LEVEL_RECOVERY, LEVEL_REGIONS, LEVEL_REMOVALS, LEVEL_RESTORES, LEVEL_RESTS, LEVEL_SHARING,
+    LEVEL_DELETE_USAGE, LEVEL_EDITS, LEVEL_ENDINGS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK,
+    LEVEL_FEES, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX, LEVEL_MONTHS, LEVEL_NAMES, LEVEL_NOISE,
+    LEVEL_PACE, LEVEL_RECOVERY, LEVEL_REGIONS, LEVEL_REMOVALS, LEVEL_RESTORES, LEVEL_RESTS,
+    LEVEL_SHARING,
 };
-pub use model::load::{BadLoad, Load};
+pub use model::load::{BadLoad, Load, Uncounted};
 pub use model::name::{
     BadName, BudgetEntry, KeyName, LaneKey, LaneName, LimitName, NamePattern, Placement, PriceKey,
     RequestId, ResourceName, RowName, ZoneName,
@@ -82,8 +86,8 @@ pub use model::name::{
 pub use model::numbers::{Bounds, Metadata, OutOfBounds, Priority, TtlMs, WaitMs};
 pub use model::outcome::{
     BillView, Blocked, BudgetFault, BudgetRefusal, ClaimView, End, Grant, LaneLimits, LeaseState,
-    LeaseView, LimitUsage, LiveLeases, Outcome, PastClaims, Phase, QueueHead, QueuePosition,
-    Refusal, Released, Reply, ResourceFilter, ResourceUsage, ResourceView,
+    LeaseView, LimitUsage, Lineage, LiveLeases, Outcome, PastClaims, Phase, QueueHead,
+    QueuePosition, Refusal, Released, Reply, ResourceFilter, ResourceUsage, ResourceView,
 };
 pub use model::patch::{
     FeedbackPatch, LanePatch, LeasePatch, LimitPatch, Patch, QueuePatch, ResourcePatch,
@@ -105,6 +109,7 @@ pub use state::lanes::LaneRecord;
 pub use state::lease::LeaseRecord;
 pub use state::names::{Catalog, NameReservation};
 pub use state::resource::ResourceRecord;
+pub use state::review::Review;
 pub use state::store::changes::{CheckpointGeneration, Extent, NotCut};
 pub use state::store::epoch::next_epoch;
 pub use state::store::load::Loader;

@@ -112,7 +112,7 @@ fn a_resource_stays_within_its_memory_bound_once_its_put_is_evicted() {
     let mut state = State::new();
     let new_bytes =
         bytes_per_object(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
-    assert_size("a new resource", new_bytes, 670);
+    assert_size("a new resource", new_bytes, 694);
 
     let later = LogTime(2 * caps::REMEMBERED_US_MIN);
     let change_in_bytes = bytes_per_object(&mut state, later, |_| Command::Tick);
@@ -135,7 +135,7 @@ fn bytes_loaded(state: &State) -> i64 {
 fn a_loaded_resource_stays_within_its_memory_bound() {
     let mut state = State::new();
     bytes_per_object(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
-    assert_size("a loaded new resource", bytes_loaded(&state), 640);
+    assert_size("a loaded new resource", bytes_loaded(&state), 664);
     bytes_per_object(&mut state, LogTime(2 * caps::REMEMBERED_US_MIN), |_| Command::Tick);
     assert_size("a loaded resource", bytes_loaded(&state), 348);
 }

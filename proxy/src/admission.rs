@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
-use ratequeue_api::AcquireOptions;
+use ratequeue_api::AcquireRequest;
 use ratequeue_api::client::Held;
-use ratequeue_api::lease::{AcquireRequest, Load};
+use ratequeue_api::lease::Load;
 use tokio::sync::Notify;
 
 use crate::args::OnUnavailable;
@@ -141,15 +141,12 @@ async fn admit_load(
             until
         } else {
             let wait = proxy.args.wait.saturating_sub(began.elapsed());
-            let mut request = AcquireOptions::from(AcquireRequest {
-                load: request.load(reserved.unwrap_or(estimate)),
-                wait_ms: millis(wait),
-                priority: place.priority.into(),
-                metadata: metadata.clone(),
-                ..AcquireRequest::default()
-            });
-            request.lane.clone_from(&place.lane);
-            match acquire(proxy, &resource.name, request).await {
+            let mut body = AcquireRequest::default();
+            body.load = request.load(reserved.unwrap_or(estimate));
+            (body.wait_ms, body.priority) = (millis(wait), place.priority.into());
+            body.metadata.clone_from(metadata);
+            body.lane.clone_from(&place.lane);
+            match acquire(proxy, &resource.name, body).await {
                 Err(error) if error.is_unavailable() && choice != OnUnavailable::Deny => {
                     mark_down(proxy, resource, &error)
                 }
@@ -158,7 +155,7 @@ async fn admit_load(
         };
 
         let OnUnavailable::Local(share) = choice else { return Ok(Permit::Degraded(None)) };
-        let max_wait = resource.definition().queue.max_wait_ms.map(Duration::from_millis);
+        let max_wait = resource.definition().max_wait_ms().map(Duration::from_millis);
         let deadline = began + proxy.args.wait.min(max_wait.unwrap_or(Duration::MAX));
         let load = request.load(estimate);
         if let Some(grant) = wait_locally(resource, share, &load, deadline, down_until).await? {
@@ -215,7 +212,7 @@ fn mark_down(proxy: &Proxy, resource: &Resource, error: &Rejection) -> Instant {
 async fn acquire(
     proxy: &Proxy,
     name: &str,
-    mut request: AcquireOptions,
+    mut request: AcquireRequest,
 ) -> Result<Held, Rejection> {
     let is_deny = proxy.args.on_unavailable == OnUnavailable::Deny;
     let (hold, patience) = if is_deny { DENY_TIMING } else { FALLBACK_TIMING };

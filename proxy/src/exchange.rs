@@ -132,7 +132,7 @@ impl Exchange {
         };
         let Some(feedback) = attempt.early() else { return };
         let (proxy, resource) = (Arc::clone(&self.proxy), Arc::clone(resource));
-        let (id, before) = (held.lease().id.clone(), previous.take());
+        let (id, before) = (held.detail().id.clone(), previous.take());
         *previous = Some(tokio::spawn(async move {
             join(before).await;
             let report = resource.report(&feedback);

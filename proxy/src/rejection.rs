@@ -5,7 +5,7 @@ use std::error::Error;
 use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 use ratequeue_api::client::ClientError;
-use ratequeue_api::error::{ErrorCode, Problem};
+use ratequeue_api::error::ErrorCode;
 
 use crate::provider::Provider;
 
@@ -102,7 +102,7 @@ impl From<ClientError> for Rejection {
                 return Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", message);
             }
         };
-        let budget = problem.budget().map(str::to_owned);
+        let budget = problem.budget.clone();
         let status = match problem.status {
             429 => StatusCode::TOO_MANY_REQUESTS,
             400 | 422 => StatusCode::BAD_REQUEST,
@@ -111,8 +111,7 @@ impl From<ClientError> for Rejection {
             // RateQueue's own 401 or 404 must not be mistaken for the provider's.
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        let is_pause = problem.code_name() == Problem::PAUSED;
-        let code = if is_pause { Problem::PAUSED } else { problem.code.as_str() };
+        let code = problem.code.as_str();
         let resource = problem.resource.map(|name| format!("{name}: ")).unwrap_or_default();
         let rejection = Self::new(status, code, format!("{resource}{}", problem.detail));
         Self { retry_after_ms: problem.retry_after_ms, budget, ..rejection }

@@ -82,6 +82,7 @@ pub struct GroupBackup {
     pub(crate) group: GroupName,
     pub(crate) state: State,
     pub(crate) index: u64,
+    pub(crate) membership: RaftMembership,
 }
 
 /// The initial members of a restored group.
@@ -153,7 +154,7 @@ impl GroupBackup {
         Outdated::check(state.feature_level(), LEVEL_MAX)
             .map_err(|error| BackupReadError::Outdated(error.to_string()))?;
         let index = promised.applied.map_or(0, |applied| applied.index);
-        Ok(Self { group, state, index })
+        Ok(Self { group, state, index, membership: RaftMembership::default() })
     }
 
     /// Replays a stopped node's log to its end, including entries that it did not know to be
@@ -164,8 +165,8 @@ impl GroupBackup {
     pub fn replayed(mut replay: Replay) -> Result<Self, OpenError> {
         while replay.step()?.is_some() {}
         let index = replay.next_index().saturating_sub(1);
-        let (group, state) = replay.into_state();
-        Ok(Self { group, state, index })
+        let (group, state, membership) = replay.into_state();
+        Ok(Self { group, state, index, membership })
     }
 
     /// Applies commands as one more entry, without advancing log time.
@@ -226,13 +227,20 @@ impl GroupBackup {
     /// Returns an empty group.
     #[must_use]
     pub fn empty(group: GroupName) -> Self {
-        Self { group, state: State::new(), index: 0 }
+        Self { group, state: State::new(), index: 0, membership: RaftMembership::default() }
     }
 
     /// Returns the state.
     #[must_use]
     pub fn state(&self) -> &State {
         &self.state
+    }
+
+    /// Returns the voters and learners that a stopped node knew last. A group that was read from a
+    /// backup has none.
+    #[must_use]
+    pub fn members(&self) -> BTreeMap<NodeId, Address> {
+        self.membership.nodes().map(|(id, address)| (*id, address.clone())).collect()
     }
 
     /// Returns the state for editing. Every voter must make the same edits.

@@ -251,12 +251,14 @@ mod tests {
     }
 
     #[test]
-    fn leaders_whose_clocks_disagree_reset_a_period_once() {
+    fn leaders_whose_clocks_disagree_cause_one_early_reset() {
         let mut daily = Daily::since("2026-06-01T10:00-07");
         let days = ["01", "02", "01", "02", "01"];
         let grants = days.map(|day| daily.grants_after_jump_to(&format!("2026-06-{day}T10:00-07")));
         assert_eq!(grants, [true, true, false, false, false]);
-        assert!(!daily.grants_at("2026-06-02T00:00-07"));
+        // Both grants count on the first day, on which they were made.
+        assert!(daily.grants_at("2026-06-02T00:00-07"));
+        assert!(!daily.grants_at("2026-06-02T23:59-07"));
         assert!(daily.grants_at("2026-06-03T00:00-07"));
     }
 

@@ -13,6 +13,7 @@ use crate::caps;
 use crate::checkpoint::load;
 use crate::error::OpenError;
 use crate::format::record::StateSink;
+use crate::format::types::RaftMembership;
 use crate::format::{batch, entry};
 use crate::replica::Machine;
 
@@ -23,6 +24,7 @@ pub struct Replay {
     log: LogStore,
     group: GroupName,
     state: State,
+    membership: RaftMembership,
     /// The last entry in the checkpoint.
     checkpoint: Option<LogId>,
     /// Index of the next entry.
@@ -83,7 +85,8 @@ impl Replay {
         let next = machine.applied.map_or(0, |applied| applied.index.saturating_add(1));
         let next = next.max(log.state().first_index());
         let (state, checkpoint) = (machine.state, machine.applied);
-        Self { log, group, state, checkpoint, next, read: VecDeque::new() }
+        let membership = machine.membership.membership().clone();
+        Self { log, group, state, membership, checkpoint, next, read: VecDeque::new() }
     }
 
     /// Returns the state before the next entry.
@@ -110,8 +113,8 @@ impl Replay {
         self.log.state().last.max(self.checkpoint)
     }
 
-    pub(crate) fn into_state(self) -> (GroupName, State) {
-        (self.group, self.state)
+    pub(crate) fn into_state(self) -> (GroupName, State, RaftMembership) {
+        (self.group, self.state, self.membership)
     }
 
     /// Applies the next command entry, or returns `None` at the end of the log. Blocks.
@@ -124,6 +127,9 @@ impl Replay {
             let id = stored.id;
             let raft = entry::to_raft(stored)
                 .map_err(|error| OpenError::of_damage(&self.group, &error))?;
+            if let EntryPayload::Membership(membership) = &raft.payload {
+                self.membership.clone_from(membership);
+            }
             let EntryPayload::Normal(data) = raft.payload else { continue };
             let batch = batch::decode(&data.bytes)
                 .map_err(|error| OpenError::of_damage(&self.group, &error))?;

@@ -9,7 +9,8 @@ use ratequeue_storage::{GroupName, LogId, Slot, StateStore};
 use crate::backup::GroupBackup;
 use crate::error::{OpenError, Outdated};
 use crate::format::record::StateSink;
-use crate::format::{batch, entry};
+use crate::format::types::RaftMembership;
+use crate::format::{batch, entry, membership};
 
 impl GroupBackup {
     /// Applies the readable entries to the newest readable checkpoint, up to the first one that is
@@ -25,10 +26,12 @@ impl GroupBackup {
         let checkpoints = Slot::ALL.into_iter().filter_map(|slot| {
             let mut sink = StateSink::default();
             let header = store.read_slot(&group, slot, &mut sink).ok()?;
-            Some((header.applied, sink.finish().ok()?))
+            let (_, membership) = membership::decode(&header.membership).ok()?;
+            Some((header.applied, sink.finish().ok()?, membership))
         });
-        let newest = checkpoints.max_by_key(|(applied, _)| *applied);
-        let (mut last, mut state) = newest.unwrap_or_else(|| (None, State::new()));
+        let newest = checkpoints.max_by_key(|(applied, ..)| *applied);
+        let (mut last, mut state, mut membership) =
+            newest.unwrap_or_else(|| (None, State::new(), RaftMembership::default()));
 
         let entries = ratequeue_storage::salvage(log_dir, last).map_err(|error| OpenError::Io {
             group: group.to_string(),
@@ -37,14 +40,18 @@ impl GroupBackup {
         for stored in entries {
             let id = stored.id;
             let Ok(entry) = entry::to_raft(stored) else { break };
-            if let EntryPayload::Normal(data) = entry.payload {
-                let Ok(batch) = batch::decode(&data.bytes) else { break };
-                state.apply(id.index, batch.stamp, batch.commands);
+            match entry.payload {
+                EntryPayload::Normal(data) => {
+                    let Ok(batch) = batch::decode(&data.bytes) else { break };
+                    state.apply(id.index, batch.stamp, batch.commands);
+                }
+                EntryPayload::Membership(changed) => membership = changed,
+                EntryPayload::Blank => {}
             }
             last = Some(id);
         }
         Outdated::check(state.feature_level(), LEVEL_MAX)
             .map_err(|error| OpenError::of_level(&group, error))?;
-        Ok(last.map(|last| (Self { group, state, index: last.index }, last)))
+        Ok(last.map(|last| (Self { group, state, index: last.index, membership }, last)))
     }
 }

@@ -12,7 +12,7 @@ use ratequeue_limiter::{
 };
 use ratequeue_raft::{BackupReadError, GroupBackup, InitialMembers, RestoreGroupError};
 use ratequeue_storage::{
-    DataDir, GroupName, InvalidGroupName, StateError, StateOptions, StateStore,
+    DataDir, GroupName, InvalidGroupName, LostDays, StateError, StateOptions, StateStore,
 };
 
 use super::file::{BackupFile, Damaged, Manifest};
@@ -20,6 +20,7 @@ use crate::config::GLOBAL;
 
 /// Resources read per page.
 const PIECE: usize = 1_000;
+const DAY_US: u64 = 24 * 60 * 60 * 1_000_000;
 
 /// An error restoring a node from a backup.
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +68,7 @@ impl RestoreError {
 }
 
 /// Initializes a node's regional and global groups. Log indexes, lease numbers and fencing tokens
-/// continue from at least `first`. Blocks.
+/// continue from at least `first`, which is the Unix time of the restore in microseconds. Blocks.
 ///
 /// # Errors
 /// [`RestoreError`]. The backup remains, so the restore can be repeated.
@@ -80,9 +81,11 @@ pub fn begin(
 ) -> Result<(), RestoreError> {
     let (mut own, mut global) =
         (GroupBackup::empty(GroupName::new(region)?), GroupBackup::empty(GroupName::new(GLOBAL)?));
-    let mut highest = 0;
+    let (mut highest, mut oldest_day) = (0, i32::MAX);
     let (manifest, _) = read(backup, |group, copied| {
         highest = highest.max(copied.highest_number());
+        // A survivor's directory can be much older than the backup that was made from it.
+        oldest_day = oldest_day.min(copied.state().usage_day().unwrap_or(i32::MAX));
         if group == region {
             own = copied;
         } else if group == GLOBAL {
@@ -90,6 +93,8 @@ pub fn begin(
         }
     })?;
 
+    let today = i32::try_from(first / DAY_US).unwrap_or(i32::MAX);
+    let lost = LostDays { from: oldest_day.min(manifest.day()), to: today.max(manifest.day()) };
     let first = if first > highest { first } else { next_epoch(highest) };
     own.state_mut().begin_epoch(first);
     global.state_mut().begin_epoch(first);
@@ -103,6 +108,7 @@ pub fn begin(
         copy.restore_group(&store, &data.log_dir(&GroupName::new(group)?), founders, first)?;
     }
     store.close();
+    data.write_lost_days(lost)?;
     Ok(data.finish_restore()?)
 }
 
@@ -157,7 +163,7 @@ fn record_missing(global: &mut State, manifest: &Manifest, index: u64) -> Result
     Ok(())
 }
 
-/// The name of a resource, or the name and the `match` of a template.
+/// The name of a resource or a template, and the `match` of a template that has one.
 pub type Definition = (ResourceName, Option<NamePattern>);
 
 /// Lists a group's templates, and then its resources. An instance has no entry in the catalog, and
@@ -184,9 +190,9 @@ fn delete_foreign(
     let mut foreign = definitions(state);
     foreign
         .retain(|(name, _)| catalog.claim(name).is_none_or(|it| it.placement.as_str() != region));
-    for (nth, (resource, pattern)) in foreign.into_iter().enumerate() {
+    for (nth, (resource, _)) in foreign.into_iter().enumerate() {
         let request = RequestId::new(&format!("restore-{index}-{nth}"))?;
-        let force = pattern.is_some();
+        let force = resource.is_template();
         let delete =
             DeleteResource { request, resource, condition: Condition::Any, force, scope: None };
         state.apply(index, state.now(), vec![Command::DeleteResource(delete)]);

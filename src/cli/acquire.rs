@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use ratequeue_api::client::{Acquisition, Client, ClientError, Held, Report};
-use ratequeue_api::{AcquireOptions, Lease, Load, Released};
+use ratequeue_api::{AcquireRequest, Lease, Load, Released};
 use ratequeue_input::number;
 use tokio::process::{Child, Command};
 
@@ -142,7 +142,7 @@ impl Acquire {
                 "the lease was lost before the command started",
             ));
         }
-        self.warn_if_ttl_capped(held.lease());
+        self.warn_if_ttl_capped(held.detail());
         for budget in held.detail().over_budget.iter().filter(|_| !self.quiet) {
             warn(&format!("the shadow budget {budget} would have rejected this request"));
         }
@@ -167,8 +167,8 @@ impl Acquire {
         outcome
     }
 
-    fn request(&self) -> Result<AcquireOptions, Failed> {
-        let mut options = AcquireOptions::default();
+    fn request(&self) -> Result<AcquireRequest, Failed> {
+        let mut options = AcquireRequest::default();
         options.load = self.load.clone();
         options.wait_ms = duration::ms(self.wait);
         options.priority = self.priority;
@@ -267,11 +267,11 @@ impl Acquire {
         let child = command
             .unwrap_or_else(|| Command::new(program))
             .args(arguments)
-            .env("RATEQUEUE_RESOURCE", &held.lease().resource)
-            .env("RATEQUEUE_LEASE_ID", &held.lease().id)
+            .env("RATEQUEUE_RESOURCE", &held.detail().resource)
+            .env("RATEQUEUE_LEASE_ID", &held.detail().id)
             .env(
                 "RATEQUEUE_FENCING_TOKEN",
-                held.lease().fencing_token.unwrap_or_default().to_string(),
+                held.detail().fencing_token.unwrap_or_default().to_string(),
             )
             .env("RATEQUEUE_FAST", if held.detail().fast { "1" } else { "0" })
             .env("RATEQUEUE_SPEND", held.detail().spend.map(|n| n.to_string()).unwrap_or_default())

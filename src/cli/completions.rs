@@ -6,7 +6,7 @@
 use clap::{Args, ValueEnum};
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::Shells;
-use ratequeue_api::ResourceDetail;
+use ratequeue_api::ResourceView;
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_input::env;
 
@@ -70,10 +70,10 @@ pub fn resource_names() -> ArgValueCompleter {
         let prefix = Some(typed).filter(|typed| !typed.is_empty());
         let page = match client.resources_matching(prefix, None, NAMES_MAX, None).await {
             // Older servers have no filter.
-            Err(ClientError::Problem(_)) => client.resources_as(NAMES_MAX, None).await,
+            Err(ClientError::Problem(_)) => client.resources(NAMES_MAX, None).await,
             page => page,
         };
-        Ok(page?.items.into_iter().map(|view: ResourceDetail| view.name).collect())
+        Ok(page?.items.into_iter().map(|view: ResourceView| view.name).collect())
     })
 }
 

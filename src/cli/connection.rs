@@ -10,7 +10,7 @@ use ratequeue_input::env;
 use ratequeue_input::file::{ReadError, read_key};
 
 use super::failed;
-use super::messages::server_warning;
+use super::output::warn;
 use crate::config::{ClusterFile, Scheme};
 use crate::exit::Failed;
 
@@ -66,7 +66,7 @@ impl Access {
             Client::new(urls, key.map(|key| key.secret.clone()), timeout).map_err(failed)?;
         let mut client = client.with_warning_handler(move |warning| {
             if !quiet {
-                server_warning(warning);
+                warn(warning);
             }
         });
         if let Some(file) = key.and_then(|key| key.file.as_ref()) {

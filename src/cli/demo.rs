@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ratequeue_api::client::{Client, ClientError, Report};
-use ratequeue_api::{Load, ResourceDetail, Secret};
+use ratequeue_api::{Load, Secret};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -81,7 +81,7 @@ pub async fn run(url: &str, key: Option<Secret>, ca: Option<&Path>) -> Result<()
     let tenants =
         json!({"match": "tenant:*", "limits": {"spend_per_minute": cap(300_000, "minute")}});
     client.put_template("tenants", &tenants).await.map_err(failed)?;
-    client.put_resource_as::<ResourceDetail>(RESOURCE, &model(120_000)).await.map_err(failed)?;
+    client.put_resource(RESOURCE, &model(None, 120_000)).await.map_err(failed)?;
     simulate(&client, RESOURCE, &TENANTS).await;
     Ok(())
 }
@@ -92,15 +92,16 @@ pub fn cap(millionths: u64, period: &str) -> Value {
 }
 
 /// Returns the definition of a priced model that the tenants share by weight.
-pub fn model(tokens_per_minute: u64) -> Value {
+pub fn model(placement: Option<&str>, tokens_per_minute: u64) -> Value {
     json!({
+        "placement": placement,
         "limits": {
             "tpm": {"kind": "rate", "algorithm": "token_bucket", "quota": tokens_per_minute, "window_ms": 60_000, "burst": 6_000},
             "slots": {"kind": "concurrency", "quota": 8},
         },
         "lanes": {"chat": {"weight": 3}, "search": {"weight": 2}, "batch": {"weight": 1}},
         "budgets": ["tenant:{lane}"],
-        "prices": {"input": 2_500_000, "output": 10_000_000},
+        "prices": {"input": 2_500_000, "output": 10_000_000, "cache_read": 2_500_000},
         "usage_days": 35,
     })
 }

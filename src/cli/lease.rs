@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand, ValueEnum};
 use ratequeue_api::client::Report;
-use ratequeue_api::{LeaseDetail as View, LeaseState, Load, ReleasedDetail};
+use ratequeue_api::{Lease as View, LeaseState, Load, Released};
 use ratequeue_input::money;
 
 use super::acquire::parse_load;
@@ -120,7 +120,7 @@ impl List {
         let (mut leases, mut cursor) = (Vec::new(), None);
         loop {
             let page = client
-                .leases_as::<View>(&self.resource, state, PAGE_ITEMS, cursor.as_deref())
+                .leases(&self.resource, state, PAGE_ITEMS, cursor.as_deref())
                 .await
                 .map_err(failed)?;
             let is_shown = |lease: &View| self.lane.as_ref().is_none_or(|name| name == lane(lease));
@@ -138,7 +138,7 @@ impl List {
 
 impl Get {
     async fn run(self) -> Result<Exit, Failed> {
-        let lease = self.server.client()?.lease_as::<View>(&self.id).await.map_err(failed)?;
+        let lease = self.server.client()?.lease(&self.id).await.map_err(failed)?;
         print(&if self.json { json(&lease) } else { rows(&[lease]) });
         Ok(Exit::Done)
     }
@@ -155,7 +155,7 @@ impl Release {
             let result = if self.unused {
                 client.abandon(id).await
             } else {
-                client.release_detailed(id, &report).await
+                client.release_with(id, &report).await
             };
             match result {
                 Ok(released) => print(&describe(&released)),
@@ -166,7 +166,7 @@ impl Release {
     }
 }
 
-fn describe(released: &ReleasedDetail) -> String {
+fn describe(released: &Released) -> String {
     let amounts = |what: &str, amounts: &BTreeMap<String, u64>| {
         if amounts.is_empty() { String::new() } else { format!(", {what} {}", pairs(amounts)) }
     };

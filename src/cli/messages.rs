@@ -4,17 +4,8 @@ use ratequeue_api::client::ClientError;
 use ratequeue_api::{ErrorCode, Problem};
 
 use super::duration;
-use super::output::{printable, warn};
+use super::output::printable;
 use crate::exit::{Exit, Failed};
-use crate::http::money::IN_MILLIONTHS;
-
-/// Prints a warning of the server, unless it is about a small cap. The commands check those
-/// themselves, because only they know that `--spend 0.05/day` was given in whole currency.
-pub fn server_warning(warning: &str) {
-    if !warning.contains(IN_MILLIONTHS) {
-        warn(warning);
-    }
-}
 
 /// Builds the error that a node would respond with.
 pub fn rejection(problem: Problem) -> ClientError {
@@ -49,7 +40,7 @@ pub fn failed_or_unsupported(error: ClientError, feature: &str) -> Failed {
 /// rejected it early.
 pub fn failed_fast(error: &ClientError) -> Option<Failed> {
     let ClientError::Problem(problem) = error else { return None };
-    (is_blocked(problem) && problem.budget().is_none()).then(|| {
+    (is_blocked(problem) && problem.budget.is_none()).then(|| {
         let (what, retry) = (blocked(problem), retry(problem));
         let text = format!("{what} It cannot be granted within the wait.{retry}");
         Failed::new(exit(problem), printable(&text))
@@ -57,17 +48,17 @@ pub fn failed_fast(error: &ClientError) -> Option<Failed> {
 }
 
 fn is_blocked(problem: &Problem) -> bool {
-    problem.code == ErrorCode::LimitExceeded || problem.code_name() == Problem::PAUSED
+    matches!(problem.code, ErrorCode::LimitExceeded | ErrorCode::Paused)
 }
 
 /// Names the cause of a 429. The server's detail explains `wait_ms`, which is --wait here.
 fn blocked(problem: &Problem) -> String {
     let violated = problem.violated.as_deref().filter(|_| problem.code == ErrorCode::LimitExceeded);
-    let cause = match (violated, problem.budget()) {
-        (Some([limits @ .., _]), Some(budget)) => {
+    let cause = match (violated, &problem.budget) {
+        (Some(limits), Some(budget)) => {
             format!(": blocked by {} of the budget {budget}", limits.join(", "))
         }
-        (_, Some(budget)) => format!(": blocked by the budget {budget}"),
+        (None, Some(budget)) => format!(": blocked by the budget {budget}"),
         (Some(limits), None) => format!(": blocked by {}", limits.join(", ")),
         (None, None) => String::new(),
     };
@@ -80,13 +71,15 @@ fn retry(problem: &Problem) -> String {
 }
 
 fn exit(problem: &Problem) -> Exit {
-    use ErrorCode::{Forbidden, LimitExceeded, QueueFull, Unauthenticated, Unknown, WaitTimeout};
+    use ErrorCode::{
+        Forbidden, LimitExceeded, Paused, QueueFull, Unauthenticated, Unknown, WaitTimeout,
+    };
 
     if matches!(problem.code, Unauthenticated | Forbidden) {
         return Exit::NotAllowed;
     }
-    // An unknown 429, such as `paused`, also means "not now".
-    let is_temporary = matches!(problem.code, WaitTimeout | LimitExceeded | QueueFull)
+    // An unknown 429 also means "not now".
+    let is_temporary = matches!(problem.code, WaitTimeout | LimitExceeded | QueueFull | Paused)
         || (problem.code == Unknown && problem.status == 429);
     if is_temporary { Exit::WaitRanOut } else { Exit::Refused }
 }
@@ -95,7 +88,7 @@ fn text(problem: &Problem) -> String {
     // The title "Malformed request" would blame a request that the user did not write.
     let what = if problem.code == ErrorCode::BadRequest {
         format!("rejected ({}): {}", problem.code.as_str(), problem.detail)
-    } else if problem.code == ErrorCode::LimitExceeded && problem.budget().is_some() {
+    } else if problem.code == ErrorCode::LimitExceeded && problem.budget.is_some() {
         blocked(problem) + &retry(problem)
     } else if is_blocked(problem) {
         blocked(problem)
@@ -118,7 +111,7 @@ fn advice(problem: &Problem) -> Option<&'static str> {
     use ErrorCode::{LeaseNotFound, ResourceNotFound, Unauthenticated};
 
     let code = problem.code;
-    if problem.budget().is_some() {
+    if problem.budget.is_some() {
         let exists = problem.detail.contains("does not have regional_copies");
         (code == ResourceNotFound && !exists).then_some(
             "Create the budget with `ratequeue template create` or `ratequeue resource create`.",
@@ -127,9 +120,9 @@ fn advice(problem: &Problem) -> Option<&'static str> {
         Some(
             "Run `ratequeue resource list` to see all resources, or `ratequeue resource create` to add one.",
         )
-    } else if problem.code_name() == Problem::TEMPLATE_NOT_FOUND {
+    } else if code == ErrorCode::TemplateNotFound {
         Some("Run `ratequeue template list` to see all templates.")
-    } else if problem.code_name() == Problem::TEMPLATE_IN_USE {
+    } else if code == ErrorCode::TemplateInUse {
         Some("Use --force to delete it anyway.")
     } else if code == LeaseNotFound {
         Some("Run `ratequeue lease list RESOURCE` to see its leases.")

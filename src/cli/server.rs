@@ -71,9 +71,6 @@ pub struct NodeArgs {
     /// On SIGTERM, keep serving for this long while /readyz returns 503
     #[arg(long, env = "RATEQUEUE_DRAIN", default_value = "2s", value_parser = duration::parse, value_name = "TIME")]
     drain: Duration,
-    /// Highest feature level to enable. Keeping the previous release's level allows a rollback
-    #[arg(long, env = "RATEQUEUE_FEATURE_LEVEL_MAX", default_value_t = LEVEL_MAX, value_parser = clap::value_parser!(u32).range(1..=i64::from(LEVEL_MAX)), value_name = "LEVEL")]
-    feature_level_max: u32,
     /// Exit when this parent process does; used by `cluster up`
     #[arg(long, hide = true, value_name = "PID")]
     parent: Option<u32>,
@@ -90,6 +87,9 @@ pub struct NodeArgs {
 /// Flags of both `dev` and `node`.
 #[derive(Debug, Args)]
 struct CommonArgs {
+    /// Highest feature level to enable. Keeping the previous release's level allows a rollback
+    #[arg(long, env = "RATEQUEUE_FEATURE_LEVEL_MAX", default_value_t = LEVEL_MAX, value_parser = clap::value_parser!(u32).range(1..=i64::from(LEVEL_MAX)), value_name = "LEVEL")]
+    feature_level_max: u32,
     /// Maximum time between checkpoints, 1s to 1h. A shorter interval writes more and restarts
     /// faster
     #[arg(long, env = "RATEQUEUE_CHECKPOINT_INTERVAL", default_value = "5m", value_parser = checkpoint_interval, value_name = "TIME")]
@@ -219,7 +219,6 @@ impl NodeArgs {
                 region,
                 id,
                 peer: endpoints.listen_peer,
-                level_max: self.feature_level_max,
                 ..NodeOptions::alone(&local, scheme, consensus)
             };
             (options, format!("RateQueue node {id} listens on {}.\n", scheme.url(&local)))
@@ -250,7 +249,13 @@ fn serve(
     describe: impl FnOnce(HostPort, Handle) -> (NodeOptions, String),
 ) -> Result<Exit, Failed> {
     let Start { http, data, peers, drain, has_parent, security, common, forming, is_demo } = start;
-    let CommonArgs { checkpoint_interval: interval, pinned, auth, web } = common;
+    let CommonArgs {
+        feature_level_max: level_max,
+        checkpoint_interval: interval,
+        pinned,
+        auth,
+        web,
+    } = common;
     let pinned = Pinned::new(pinned);
     let pinned =
         pinned.map_err(|error| Failed::new(Exit::Usage, format!("--metrics-pin: {error}")))?;
@@ -273,6 +278,7 @@ fn serve(
             tls: security.peer,
             http_certificates: security.http.as_ref().map(|port| port.certificates.clone()),
             insecure: security.insecure,
+            level_max,
             checkpoint: CheckpointPolicy { interval, ..CheckpointPolicy::default() }.staggered(),
             is_exposed: !http.is_loopback(),
             requires_keys: auth.requires_keys(&http),

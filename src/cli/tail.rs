@@ -1,9 +1,8 @@
 //! `ratequeue tail`.
 
 use clap::Args;
-use ratequeue_api::client::{EventsRequest, StreamMessage};
-use ratequeue_api::detail::EventDetail;
-use ratequeue_api::event::EventType;
+use ratequeue_api::client::{EventMessage, EventsRequest};
+use ratequeue_api::event::{Event, EventKind};
 use ratequeue_input::money;
 
 use super::completions::resource_names;
@@ -23,7 +22,7 @@ pub struct Tail {
     names: Vec<String>,
     /// Show only these kinds of events, separated by commas
     #[arg(long, value_delimiter = ',', value_name = "KINDS", value_parser = kind())]
-    kinds: Vec<EventType>,
+    kinds: Vec<EventKind>,
     /// Show only events about leases and requests in this lane
     #[arg(long, value_parser = lane_or_text, value_name = "NAME")]
     lane: Option<String>,
@@ -37,55 +36,53 @@ pub struct Tail {
     server: Server,
 }
 
-fn kind() -> impl clap::builder::TypedValueParser<Value = EventType> {
+fn kind() -> impl clap::builder::TypedValueParser<Value = EventKind> {
     use clap::builder::{PossibleValuesParser, TypedValueParser};
-    let names = EventType::ALL.iter().map(|kind| kind.as_str());
-    PossibleValuesParser::new(names).try_map(|name| name.parse::<EventType>())
+    let names = EventKind::ALL.iter().map(|kind| kind.as_str());
+    PossibleValuesParser::new(names).try_map(|name| name.parse::<EventKind>())
 }
 
 impl Tail {
     pub async fn run(self) -> Result<Exit, Failed> {
         let Self { names: resources, kinds, lane, region, json, server } = self;
-        let mut events = server
-            .client()?
-            .events_of_kinds(&EventsRequest { resources, kinds: Vec::new(), region }, &kinds);
+        let mut events = server.client()?.events(&EventsRequest { resources, kinds, region });
 
         loop {
-            match events.next_detail().await.map_err(failed)? {
-                StreamMessage::Event(event)
+            match events.next().await.map_err(failed)? {
+                EventMessage::Event(event)
                     if lane.is_some() && lane.as_deref() != lane_of(&event) => {}
-                StreamMessage::Event(event) => {
+                EventMessage::Event(event) => {
                     let line = if json { json_line(&event) } else { line(&event) };
                     if !print_line(&line) {
                         return Ok(Exit::Done);
                     }
                 }
-                StreamMessage::Gap(gap) => {
+                EventMessage::Gap(gap) => {
                     eprintln!(
                         "ratequeue: some events of group {} are no longer available; continuing at log index {}",
                         gap.group, gap.first_index
                     );
                 }
-                StreamMessage::Lagged(lagged) => {
+                EventMessage::Lagged(lagged) => {
                     eprintln!(
                         "ratequeue: fell behind and missed events of group {}; continuing with new events",
                         lagged.group
                     );
                 }
-                StreamMessage::Ready(_) | _ => {}
+                EventMessage::Ready(_) | _ => {}
             }
         }
     }
 }
 
 /// Returns the lane of an event about a lease or a request.
-fn lane_of(event: &EventDetail) -> Option<&str> {
+fn lane_of(event: &Event) -> Option<&str> {
     let is_about_request = event.id.is_some() || event.load.is_some();
     event.lane.as_deref().or(is_about_request.then_some(DEFAULT_LANE))
 }
 
 /// Formats an event as one line.
-fn line(event: &EventDetail) -> String {
+fn line(event: &Event) -> String {
     let template = event.template.as_ref().map(|name| format!("template {name}"));
     let subject = event.resource.as_ref().or(template.as_ref()).unwrap_or(&event.group);
     let mut line = format!("{}  {subject}  {}", time_of_day(event.at_ms), event.kind);
@@ -162,7 +159,7 @@ mod tests {
 
     #[test]
     fn formats_an_event_as_one_line() {
-        let event: EventDetail = serde_json::from_value(serde_json::json!({
+        let event: Event = serde_json::from_value(serde_json::json!({
             "kind": "granted", "group": "eu", "log_index": 7, "ordinal": 1, "at_ms": 45_296_789,
             "resource": "a", "id": "eu.1", "load": 3, "priority": 5, "fencing_token": 9,
             "waited_ms": 1500, "queue_depth": 2, "held": 1
@@ -172,7 +169,7 @@ mod tests {
             line(&event),
             "12:34:56.789Z  a  granted eu.1 load 3 priority 5 waited 1500ms token 9 (1 held, 2 waiting)"
         );
-        let leader: EventDetail = serde_json::from_value(serde_json::json!({
+        let leader: Event = serde_json::from_value(serde_json::json!({
             "kind": "leader_changed", "group": "eu", "log_index": 7, "ordinal": 1, "at_ms": 0,
             "leader": 2, "term": 4
         }))

@@ -96,6 +96,7 @@ impl Admission<'_> {
         };
         self.refuse_other_region(new, &entry.node.region)?;
         if matches!(entry.change, Some(Change::Joining { .. })) {
+            restore::check_progress(self.node, self.member, &self.book, new).await?;
             return Ok(self.progress());
         }
         if let Some(waits) = self.other_change(new.id) {
@@ -113,7 +114,9 @@ impl Admission<'_> {
             let moved = Entry::settled(new.clone());
             self.member.global.add_learners([(new.id, moved.address())].into()).await?;
         }
-        let restored = restore::summary(self.member, new).unwrap_or_default();
+        let Ok(restored) = restore::summary(self.node, self.member, new).await else {
+            return Ok(in_progress(format!("node {} has not reported its restore yet", new.id)));
+        };
         Ok(done(format!("node {} votes in group {} now{restored}", new.id, new.region)))
     }
 

@@ -35,6 +35,7 @@ use ratequeue_raft::{ChangeError, FormError, Group, NodeId, SubmitError, VoterCh
 pub use crate::node::global_voters;
 pub use address::advertise as advertise_address;
 pub use admit::admit;
+pub use restore::own_status as restore_status;
 
 use crate::node::{Member, Node};
 use book::AddressBook;

@@ -4,6 +4,7 @@
 //! [`relaxed`] then converts the tree to the target type, and [`locate`] finds the line of a value
 //! that failed to convert.
 
+pub mod amounts;
 mod format;
 mod locate;
 mod memory;
@@ -18,7 +19,7 @@ use serde_json::Value;
 
 pub use self::format::Format;
 use self::relaxed::{Mismatch, Rules};
-pub use self::thousands::dotted_thousands;
+pub use self::thousands::DottedThousands;
 pub use self::tree::from_json;
 
 /// Maximum length of a message in characters. Messages quote keys and values of any length.

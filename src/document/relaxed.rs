@@ -35,6 +35,11 @@ impl Rules {
     pub const PATCH: Self = Self { null_is_default: false, text: false };
     /// A merge patch on the command line.
     pub const SETTINGS: Self = Self { null_is_default: false, text: true };
+
+    /// Returns true if an integer may be text, such as `90k`.
+    pub fn has_text(self) -> bool {
+        self.text
+    }
 }
 
 /// A value that does not fit its type.
@@ -46,7 +51,8 @@ pub struct Mismatch {
 }
 
 impl Mismatch {
-    fn under(mut self, key: impl ToString) -> Self {
+    /// Moves the value under a key.
+    pub fn under(mut self, key: impl ToString) -> Self {
         self.path.insert(0, key.to_string());
         self
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ratequeue_api::ResourceConfig;
+use ratequeue_api::Resource;
 use serde_json::json;
 
 use super::Format::{Json, Toml, Yaml};
@@ -10,7 +10,7 @@ use super::*;
 
 /// Parses an invalid resource configuration, and returns the error message.
 fn parse_error(text: &str, format: Format) -> String {
-    Document::parse::<ResourceConfig>(text, format).unwrap_err().to_string()
+    Document::parse::<Resource>(text, format).unwrap_err().to_string()
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn all_formats_accept_the_same_notations() {
         (Toml, "x-note = 1\n[limits.no]\nkind = 'rate'\nquota = '2,000'\nwindow_ms = '90000'"),
         (Json, r#"{"limits":{"no":{"kind":"rate","quota":2e3,"window":"90 s"}},"lease":null}"#),
     ] {
-        let config: ResourceConfig = Document::parse(text, format).unwrap();
+        let config: Resource = Document::parse(text, format).unwrap();
         assert_eq!(json!(config), expected, "{text}");
     }
 }

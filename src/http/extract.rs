@@ -14,6 +14,7 @@ use futures::future::poll_immediate;
 use http_body_util::BodyExt;
 use percent_encoding::percent_decode_str;
 use ratequeue_api::caps::BODY_BYTES_MAX;
+use ratequeue_api::currency::WithCurrency;
 use ratequeue_api::{ErrorCode, header as names};
 use ratequeue_limiter::{Condition, LeaseId, RequestId, ResourceName};
 use serde::Serialize;
@@ -215,17 +216,29 @@ impl BufferedRequest {
     /// The content type is not JSON, or the body is invalid.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         check_content_type(&self.parts.headers, &self.body)?;
-        let rules = if self.parts.method == Method::PATCH { Rules::PATCH } else { Rules::BODY };
-        body::parse(&self.body, rules, &[])
+        body::parse(&self.body, self.rules(), &[])
+    }
+
+    /// Like [`Self::json`], for a body whose money may be currency.
+    ///
+    /// # Errors
+    /// The content type is not JSON, or the body is invalid.
+    pub fn json_with_money<T: WithCurrency>(&self) -> Result<T, Failure> {
+        check_content_type(&self.parts.headers, &self.body)?;
+        body::parse_money(&self.body, self.rules(), &[])
+    }
+
+    fn rules(&self) -> Rules {
+        if self.parts.method == Method::PATCH { Rules::PATCH } else { Rules::BODY }
     }
 
     /// Parses the body of a PUT. Read-only fields are ignored, so a response can be sent back.
     ///
     /// # Errors
     /// The content type is not JSON, or the body is invalid.
-    pub fn definition<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+    pub fn definition<T: WithCurrency>(&self) -> Result<T, Failure> {
         check_content_type(&self.parts.headers, &self.body)?;
-        body::parse(&self.body, Rules::BODY, &READ_ONLY)
+        body::parse_money(&self.body, Rules::BODY, &READ_ONLY)
     }
 
     pub fn into_context(self) -> RequestContext {

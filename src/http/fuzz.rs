@@ -3,14 +3,14 @@
 use std::sync::LazyLock;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, header};
-use ratequeue_api::acquire::{AcquireItemOptions, PoolRequest};
+use ratequeue_api::acquire::{AcquireItem, PoolRequest};
 use ratequeue_api::batch::Batch;
 use ratequeue_api::cluster::{AdoptRequest, ChangeRequest, TransferLeaderRequest};
-use ratequeue_api::feedback::ReleaseItemOptions;
+use ratequeue_api::feedback::ReleaseItem;
 use ratequeue_api::header::IDEMPOTENCY_KEY;
 use ratequeue_api::key::{CreateKeyRequest, RotateKeyRequest};
 use ratequeue_api::{
-    AcquireOptions, ExtendOptions, PauseRequest, ReleaseOptions, ResourceConfig, ResourceUpdate,
+    AcquireRequest, ExtendRequest, PauseRequest, ReleaseRequest, Resource, ResourcePatch,
     TemplateConfig,
 };
 use ratequeue_limiter::{KeyId, LeaseId, NamePattern, ResourceName};
@@ -24,31 +24,31 @@ use super::origin;
 /// Parses the bytes as every kind of request body.
 pub fn bodies(bytes: &[u8]) {
     let headers = HeaderMap::new();
-    if let Ok(Json(resource)) = Json::<ResourceConfig>::of(&headers, bytes) {
-        let _ = convert::resource_spec(&resource);
+    if let Ok(Json(resource)) = Json::<Resource>::of(&headers, bytes) {
+        let _ = convert::put(&resource, None, false);
     }
-    if let Ok(Json(patch)) = Json::<ResourceUpdate>::of(&headers, bytes) {
-        let _ = convert::resource_patch(&patch);
+    if let Ok(Json(patch)) = Json::<ResourcePatch>::of(&headers, bytes) {
+        let _ = convert::merge_patch(&patch);
     }
-    if let Ok(Json(acquire)) = Json::<AcquireOptions>::of(&headers, bytes) {
+    if let Ok(Json(acquire)) = Json::<AcquireRequest>::of(&headers, bytes) {
         let _ = (convert::load(acquire.load), convert::lanes::name(acquire.lane.as_deref()));
     }
     if let Ok(Json(template)) = Json::<TemplateConfig>::of(&headers, bytes) {
-        let _ = convert::template_pattern(&template.pattern);
+        let _ = template.pattern.as_deref().map(convert::template_pattern);
     }
     let _ = Json::<PoolRequest>::of(&headers, bytes);
 
     if let Ok(Json(batch)) = Json::<Batch<Box<RawValue>>>::of(&headers, bytes) {
         for item in batch.items {
-            let _ = Json::<AcquireItemOptions>::parse(item.get().as_bytes());
-            let _ = Json::<ReleaseItemOptions>::parse(item.get().as_bytes());
+            let _ = Json::<AcquireItem>::parse(item.get().as_bytes());
+            let _ = Json::<ReleaseItem>::parse(item.get().as_bytes());
         }
     }
-    if let Ok(Json(release)) = Json::<ReleaseOptions>::of(&headers, bytes) {
+    if let Ok(Json(release)) = Json::<ReleaseRequest>::of(&headers, bytes) {
         let _ = convert::report(release);
     }
     let _ = Json::<PauseRequest>::of(&headers, bytes);
-    let _ = Json::<ExtendOptions>::of(&headers, bytes);
+    let _ = Json::<ExtendRequest>::of(&headers, bytes);
     let _ = Json::<CreateKeyRequest>::of(&headers, bytes);
     let _ = Json::<RotateKeyRequest>::of(&headers, bytes);
     let _ = Json::<AdoptRequest>::of(&headers, bytes);

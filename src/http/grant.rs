@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use ratequeue_api::LeaseDetail;
+use ratequeue_api::Lease;
 use ratequeue_limiter::{Grant, LeaseView, Phase};
 
 use super::response::{JSON, json_response};
@@ -21,7 +21,7 @@ use crate::service::Acquired;
 const HEADERS: usize = 6;
 
 /// Returns the status and the body for an acquire: 200 if it is held, 202 if it is waiting.
-pub fn status_and_body(acquired: &Acquired, group: &str) -> (StatusCode, LeaseDetail) {
+pub fn status_and_body(acquired: &Acquired, group: &str) -> (StatusCode, Lease) {
     let status = match acquired.lease.phase {
         Phase::Waiting(_) => StatusCode::ACCEPTED,
         Phase::Held(_) | Phase::Ended(_) => StatusCode::OK,

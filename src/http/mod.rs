@@ -17,6 +17,7 @@ mod extract;
 pub mod fuzz;
 mod grant;
 mod handlers;
+mod loss;
 pub mod money;
 mod openapi;
 mod origin;

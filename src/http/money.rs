@@ -1,34 +1,163 @@
-//! Decides which limits are presented as money.
+//! Rejects money that is probably wrong by a factor of a million, and prices that leave cached input
+//! to a guess.
 //!
-//! The cost alone does not: outside a budget, `spend` is an ordinary dimension in units of the
-//! user's choice. The dashboard has the same rule in `words/money.ts`.
+//! The checks are not replicated rules, and never reject a value that applies to the name already.
+//! They read that value from the group that owns the name. A node without that group leaves the check
+//! to the owning region, where the handler runs again after the relay.
 
+use ratequeue_api::ErrorCode;
+use ratequeue_api::usage::UsageUpdate;
 use ratequeue_input::money;
-use ratequeue_limiter::{Cost, ResourceSpec, SPEND};
+use ratequeue_limiter::{NamePattern, ResourceName, SPEND, SetUsage};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
 
-/// The start of the names that `--spend` gives its limits.
-pub const NAME_PREFIX: &str = "spend_per_";
-/// A quota or usage below this was probably meant as whole currency.
-pub const AMOUNT_PLAUSIBLE_MIN: u64 = 100_000;
-/// A part of each warning of [`small_caps`].
-pub const IN_MILLIONTHS: &str = "counts money in millionths";
+use super::convert;
+use super::problem::Failure;
+use crate::document::amounts::{self, Amount, NAME_PREFIX};
+use crate::document::relaxed::Mismatch;
+use crate::service::{Current, RequestContext, Service};
 
-/// Returns true if the units of a limit are presented as millionths of a currency.
+const NEEDS_CACHE_READ: &str = "prices with input and output need cache_read too, because providers \
+    cache prompts without being asked, and charge less for those tokens. Set cache_read to the \
+    provider's price for cached input. With the input price, cached tokens are billed like all other \
+    input, as they are without cache_read.";
+
+/// Returns true if the units of a limit are presented as millionths of a currency. The cost alone
+/// does not decide: outside a budget, `spend` is an ordinary dimension in units of the user's choice.
+/// The dashboard has the same rule in `words/money.ts`.
 pub fn is_money(name: &str, cost: Option<&str>) -> bool {
     cost == Some(SPEND) && name.starts_with(NAME_PREFIX)
 }
 
-/// Warns about each cap that looks like whole currency, among the limits that a request has set.
-pub fn small_caps(spec: &ResourceSpec, is_set: impl Fn(&str) -> bool) -> Vec<String> {
-    let warnings = spec.limits.iter().filter_map(|(name, limit)| {
-        let (name, cap) = (name.as_str(), limit.rule.capacity());
-        let is_cap = matches!(&limit.cost, Cost::Dimension(it) if is_money(name, Some(it.as_str())));
-        (is_cap && cap < AMOUNT_PLAUSIBLE_MIN && is_set(name)).then(|| {
-            format!(
-                "Limit \"{name}\" {IN_MILLIONTHS}, so {cap} means {}. For {cap}.00, write {cap}000000.",
-                money::show(cap)
-            )
-        })
-    });
-    warnings.collect()
+/// Checks the body of a put. `pattern` is the `match` of a template.
+///
+/// # Errors
+/// The money is implausible, or the current definition cannot be read.
+pub async fn check_put(
+    service: &Service,
+    name: &ResourceName,
+    pattern: Option<&NamePattern>,
+    body: &impl Serialize,
+    context: &RequestContext,
+) -> Result<(), Failure> {
+    let body = json!(body);
+    let prices = patched_prices(Map::new(), &body);
+    if is_plain(&body) && !lacks_cache_read(&prices) {
+        return Ok(());
+    }
+    let before = match service.current_spec(name, pattern, context).await? {
+        Current::Elsewhere => return Ok(()),
+        Current::Missing => Value::Null,
+        Current::Here(spec) => json!(convert::settings(&spec)),
+    };
+    // A limit in a put is complete, so it does not keep its cost.
+    let is_money = |amount: &Amount<'_>| {
+        let is_put =
+            amount.limit().and_then(|name| amounts::at(&body, &["limits", name])).is_some();
+        amount.is_money(&[if is_put { &body } else { &before }])
+    };
+    check_amounts(&body, &before, is_money).map_err(invalid)?;
+    check_prices(&prices, &before)
+}
+
+/// Checks a merge patch.
+///
+/// # Errors
+/// As [`check_put`].
+pub async fn check_patch(
+    service: &Service,
+    name: &ResourceName,
+    patch: &impl Serialize,
+    context: &RequestContext,
+) -> Result<(), Failure> {
+    let patch = json!(patch);
+    let sets_prices = patch.get("prices").is_some_and(Value::is_object);
+    if is_plain(&patch) && !sets_prices {
+        return Ok(());
+    }
+    let Current::Here(spec) = service.current_spec(name, None, context).await? else {
+        return Ok(());
+    };
+    let before = json!(convert::settings(&spec));
+    check_amounts(&patch, &before, |it| it.is_money(&[&patch, &before])).map_err(invalid)?;
+    if !sets_prices {
+        return Ok(());
+    }
+    check_prices(&patched_prices(patched_prices(Map::new(), &before), &patch), &before)
+}
+
+/// Checks a usage that is to be set. `set` is the command for `update`.
+///
+/// # Errors
+/// As [`check_put`].
+pub async fn check_usage(
+    service: &Service,
+    set: &SetUsage,
+    update: &UsageUpdate,
+    context: &RequestContext,
+) -> Result<(), Failure> {
+    let update = json!(update);
+    if is_plain(&update) {
+        return Ok(());
+    }
+    let current = service.current_usage(&set.resource, set.lane.as_ref(), context).await?;
+    let Current::Here(report) = current else { return Ok(()) };
+    let limits = report.lane.as_ref().map_or(&report.limits, |lane| &lane.ceilings);
+    let used: Map<_, _> = limits.iter().map(|it| (it.name.to_string(), json!(it.used))).collect();
+    let definition = json!(convert::settings(&report.spec));
+    check_amounts(&update, &json!({"used": used}), |it| it.is_money(&[&definition]))
+        .map_err(|mismatch| Failure::bad_request(format!("{mismatch}.")))
+}
+
+/// Returns true if the amounts of a request are valid for any definition.
+fn is_plain(request: &Value) -> bool {
+    amounts::of(request).all(|it| !it.value.is_string() && it.too_small().is_none())
+}
+
+fn check_amounts(
+    request: &Value,
+    before: &Value,
+    is_money: impl Fn(&Amount<'_>) -> bool,
+) -> Result<(), Mismatch> {
+    for amount in amounts::of(request) {
+        if amount.value.is_string() && !is_money(&amount) {
+            return Err(amount.not_money());
+        }
+        let is_stored = amounts::at(before, &amount.path) == Some(amount.value);
+        if let Some(n) = amount.too_small().filter(|_| is_money(&amount) && !is_stored) {
+            let shown = money::show(n);
+            return Err(amount.mismatch(format!(
+                "a whole number is millionths, so {n} means {shown}. For {n}.00, write {n}000000. \
+                 For {shown}, write \"{shown}\""
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Applies the `prices` of a request, as millionths. `null` removes one.
+fn patched_prices(mut prices: Map<String, Value>, request: &Value) -> Map<String, Value> {
+    for (key, price) in request.get("prices").and_then(Value::as_object).into_iter().flatten() {
+        match price.as_u64().or_else(|| money::parse(price.as_str()?).ok()) {
+            Some(millionths) => prices.insert(key.clone(), millionths.into()),
+            None => prices.remove(key),
+        };
+    }
+    prices
+}
+
+fn lacks_cache_read(prices: &Map<String, Value>) -> bool {
+    ["input", "output", "cache_read"].map(|key| prices.contains_key(key)) == [true, true, false]
+}
+
+fn check_prices(prices: &Map<String, Value>, before: &Value) -> Result<(), Failure> {
+    if lacks_cache_read(prices) && before.get("prices").and_then(Value::as_object) != Some(prices) {
+        return Err(Failure::new(ErrorCode::InvalidResource, NEEDS_CACHE_READ));
+    }
+    Ok(())
+}
+
+fn invalid(mismatch: Mismatch) -> Failure {
+    Failure::new(ErrorCode::InvalidResource, format!("{mismatch}."))
 }

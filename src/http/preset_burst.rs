@@ -5,8 +5,8 @@
 //! therefore carries `preset_burst`, and without `feedback.adaptive` it is stored as a sliding
 //! window, which admits 60 at once and 60 in any minute. The field itself is never stored.
 
-use ratequeue_api::config::{LimitUpdate, RateAlgorithm};
-use ratequeue_api::{LimitConfig, ResourceConfig, ResourceUpdate};
+use ratequeue_api::config::{Algorithm, LimitPatch};
+use ratequeue_api::{Limit, Resource, ResourcePatch};
 use ratequeue_limiter::{Cost, LimitSpec, ResourceSpec, Rule};
 
 /// The names and the window of the limits to which presets give a `preset_burst`.
@@ -15,18 +15,18 @@ const WINDOW_MS: u64 = 60_000;
 
 /// Returns the limit to store, which has no `preset_burst`.
 #[must_use]
-pub fn resolve(limit: &LimitConfig, is_adaptive: bool) -> LimitConfig {
+pub fn resolve(limit: &Limit, is_adaptive: bool) -> Limit {
     let mut limit = limit.clone();
     let is_presets = is_presets(limit.burst, limit.preset_burst.take(), Some(limit.quota));
-    if is_presets && !is_adaptive && limit.algorithm == Some(RateAlgorithm::TokenBucket) {
-        limit.algorithm = Some(RateAlgorithm::SlidingWindow);
+    if is_presets && !is_adaptive && limit.algorithm == Some(Algorithm::TokenBucket) {
+        limit.algorithm = Some(Algorithm::SlidingWindow);
         (limit.burst, limit.overdraft) = (None, None);
     }
     limit
 }
 
 /// Warns about the limits of a put that are stored as sliding windows.
-pub(super) fn warnings(config: &ResourceConfig) -> Option<String> {
+pub(super) fn warnings(config: &Resource) -> Option<String> {
     let is_adaptive = config.feedback.adaptive == Some(true);
     let limits = config.limits.iter();
     let windows = limits.filter(|(_, it)| resolve(it, is_adaptive).algorithm != it.algorithm);
@@ -50,7 +50,7 @@ fn is_presets(burst: Option<u64>, preset_burst: Option<u64>, quota: Option<u64>)
 }
 
 /// Returns true if [`resolve_patch`] may change this patch.
-pub(super) fn affects(update: &ResourceUpdate) -> bool {
+pub(super) fn affects(update: &ResourcePatch) -> bool {
     update
         .limits
         .values()
@@ -61,7 +61,7 @@ pub(super) fn affects(update: &ResourceUpdate) -> bool {
 /// Like [`resolve`], for a patch of `current`. Returns warnings.
 ///
 /// The result is the same once the patch has been applied, so a retry matches its idempotency key.
-pub(super) fn resolve_patch(update: &mut ResourceUpdate, current: &ResourceSpec) -> Vec<String> {
+pub(super) fn resolve_patch(update: &mut ResourcePatch, current: &ResourceSpec) -> Vec<String> {
     let set = update.feedback.and_then(|patch| patch.map_or(Some(None), |patch| patch.adaptive));
     let is_adaptive = set.map_or(current.feedback.adaptive, Option::unwrap_or_default);
 
@@ -73,9 +73,9 @@ pub(super) fn resolve_patch(update: &mut ResourceUpdate, current: &ResourceSpec)
             change.preset_burst.flatten(),
             change.quota.flatten(),
         );
-        let is_bucket = change.algorithm.flatten() == Some(RateAlgorithm::TokenBucket);
+        let is_bucket = change.algorithm.flatten() == Some(Algorithm::TokenBucket);
         if is_presets && !is_adaptive && is_bucket {
-            change.algorithm = Some(Some(RateAlgorithm::SlidingWindow));
+            change.algorithm = Some(Some(Algorithm::SlidingWindow));
             (change.burst, change.overdraft) = (None, None);
             windows.push(name.as_str());
         } else if let Some((_, limit)) = current.limits.iter().find(|(it, _)| it.as_str() == name) {
@@ -88,7 +88,7 @@ pub(super) fn resolve_patch(update: &mut ResourceUpdate, current: &ResourceSpec)
 
 /// Lets a patch set the burst or the overdraft of a window that may have been put as a preset's bucket.
 /// Returns a warning if that makes it a bucket again, or has no effect.
-fn accept_burst(name: &str, change: &mut LimitUpdate, limit: &LimitSpec) -> Option<String> {
+fn accept_burst(name: &str, change: &mut LimitPatch, limit: &LimitSpec) -> Option<String> {
     let keeps_shape = change.algorithm.is_none() && change.window_ms.is_none();
     if !(keeps_shape && NAMES.contains(&name) && limit.rule.window_ms() == Some(WINDOW_MS)) {
         return None;
@@ -106,7 +106,7 @@ fn accept_burst(name: &str, change: &mut LimitUpdate, limit: &LimitSpec) -> Opti
     }
     // A bucket gets the same fields, with the values that it has, because it may be the result.
     if is_window || matches!(limit.rule, Rule::TokenBucket { .. }) {
-        change.algorithm = Some(Some(RateAlgorithm::TokenBucket));
+        change.algorithm = Some(Some(Algorithm::TokenBucket));
         if limit.overdraft || (is_window && limit.cost != Cost::One) {
             change.overdraft.get_or_insert(Some(true));
         }

@@ -11,10 +11,12 @@ use ratequeue_limiter::{
 };
 use ratequeue_raft::{ChangeError, Group, SubmitError};
 
+use super::convert;
+use super::loss;
 use super::response::{DecidedBy, log_index};
-use super::{convert, money};
 use crate::auth::NotAdmitted;
 use crate::cluster::Refused;
+use crate::document::amounts;
 use crate::node::EVENT_STREAMS_MAX;
 use crate::node::peer_calls::Verdict;
 use crate::node::slow_reads::{NotRead, READS_MAX};
@@ -45,11 +47,6 @@ impl Failure {
         Problem::new(code, detail).into()
     }
 
-    /// Builds a failure with a code that [`ErrorCode`] does not list.
-    fn named(code: &str, detail: impl Into<String>) -> Self {
-        Problem::named(code, detail).into()
-    }
-
     pub fn status(&self) -> u16 {
         self.problem.status
     }
@@ -60,11 +57,13 @@ impl Failure {
 
     fn paused(what: &str, retry_after_ms: u64) -> Self {
         let detail = format!("{what} Retry in about {retry_after_ms} ms.");
-        Self::named(Problem::PAUSED, detail).retry_after(retry_after_ms)
+        Self::new(ErrorCode::Paused, detail).retry_after(retry_after_ms)
     }
 
     pub fn into_problem(self, request_id: String) -> Problem {
-        Problem { request_id: Some(request_id), ..*self.problem }
+        let mut problem = *self.problem;
+        problem.request_id = Some(request_id);
+        problem
     }
 
     pub fn code(&self) -> ErrorCode {
@@ -152,9 +151,9 @@ impl Failure {
         match self.status() {
             _ if self.is_wrong_region => Verdict::WrongRegion,
             // The resource is here, even if its budget is missing.
-            _ if self.problem.budget().is_some() => Verdict::Refused,
+            _ if self.problem.budget.is_some() => Verdict::Refused,
             _ if code == ErrorCode::ResourceNotFound => Verdict::NotFound,
-            404 if self.problem.code_name() == Problem::TEMPLATE_NOT_FOUND => Verdict::NotFound,
+            _ if code == ErrorCode::TemplateNotFound => Verdict::NotFound,
             503 => Verdict::Unavailable { no_effect: code.no_effect() },
             507 => Verdict::StorageFull,
             _ => Verdict::Refused,
@@ -175,6 +174,8 @@ const TOO_MANY_SECRETS: &str = "The key has the maximum number of previous secre
 const LAST_ADMINISTRATOR: &str = "This is the last valid API key with the cluster scope. Create another one first \
     (`ratequeue key create NAME --admin`), then revoke this one.";
 const TOO_MANY_LEASES: &str = "This group has reached its maximum number of leases. Release some.";
+const DIMENSION_HINT: &str = "Correct the load, or set the limit's \"cost\" to \"load\" to count \
+    all dimensions, or to \"one\" to count requests.";
 const COST_HINT: &str = "If this limit should count requests, set its \"cost\" to \"one\".";
 const NOT_NOW: &str = "The lease cannot be granted now, and wait_ms is 0.";
 const NOT_IN_TIME: &str = "The lease cannot be granted within its wait, so it was not queued.";
@@ -185,7 +186,6 @@ const WAITED: &str = "The wait timed out before the lease could be granted.";
 const LEASE_OF_BEFORE: &str = "This lease no longer exists. It ended, or it was acquired after the backup from \
     which the cluster was restored. Stop its work and acquire again.";
 const MOVED: &str = "The resource was deleted during the change. The request had no effect: retry.";
-const TEMPLATE_RESETS: &str = "Deleting a template resets the usage and pauses of its instances.";
 const TEMPLATE_IN_USE: &str = "Instances of the template have leases. Wait until they have ended, or \
     end them by deleting with force=true.";
 const DELETED: &str = "The resource was deleted while the lease waited.";
@@ -241,6 +241,7 @@ impl From<Refusal> for Failure {
             Refusal::DimensionNeeded { .. } | Refusal::Malformed(_) | Refusal::Unpriced(_) => {
                 Self::bad_request(text)
             }
+            Refusal::Uncounted(_) => Self::bad_request(format!("{text} {DIMENSION_HINT}")),
             Refusal::Internal(_) => {
                 tracing::error!("{refusal}");
                 Self::new(
@@ -294,12 +295,16 @@ impl From<Refusal> for Failure {
                 Self::new(ErrorCode::QueueFull, text).retry_after(*retry_after_ms)
             }
             Refusal::ClaimConflict(other) => overlap(other),
-            Refusal::TemplateConflict(_) => {
-                Self::named(Problem::TEMPLATE_CONFLICT, format!("{text} {TEMPLATE_RESETS}"))
+            Refusal::TemplateConflict(_) | Refusal::TooManyTemplates => {
+                Self::new(ErrorCode::TemplateConflict, text)
             }
-            Refusal::TooManyTemplates => Self::named(Problem::TEMPLATE_CONFLICT, text),
-            Refusal::TemplateInUse => Self::named(Problem::TEMPLATE_IN_USE, TEMPLATE_IN_USE),
-            Refusal::TemplatesBusy => Self::busy(format!("{text} Retry shortly.")),
+            Refusal::UsageLoss(loss) => {
+                Self::new(ErrorCode::UsageWouldBeLost, loss::describe(loss))
+            }
+            Refusal::TemplateInUse => Self::new(ErrorCode::TemplateInUse, TEMPLATE_IN_USE),
+            Refusal::TemplatesBusy | Refusal::Unreviewed => {
+                Self::busy(format!("{text} Retry shortly."))
+            }
             // The service turns a patch of an instance into a put, unless it has just changed.
             Refusal::IsInstance { .. } => Self::new(ErrorCode::NoQuorum, MOVED),
             Refusal::MemberNotFound(name) => not_found(name).about(name.as_str()),
@@ -332,7 +337,7 @@ fn over_budget(BudgetRefusal { budget, fault }: &BudgetRefusal, group: Option<&G
         }
         // The fault does not include what the limit counts, so its name decides.
         BudgetFault::LoadExceedsCapacity { limit, .. }
-            if limit.as_str().starts_with(money::NAME_PREFIX) =>
+            if limit.as_str().starts_with(amounts::NAME_PREFIX) =>
         {
             let detail = format!("{} Spend is in millionths of the currency.", text());
             Failure::new(ErrorCode::LoadExceedsCapacity, detail)
@@ -355,14 +360,14 @@ fn over_budget(BudgetRefusal { budget, fault }: &BudgetRefusal, group: Option<&G
             Failure::new(ErrorCode::InvalidResource, detail)
         }
     };
-    failure.problem.set_budget(budget);
+    failure.problem.budget = Some(budget.to_string());
     failure
 }
 
 fn not_found(name: &ResourceName) -> Failure {
     if name.is_template() {
         let detail = format!("No template is named {}.", name.template_name());
-        return Failure::named(Problem::TEMPLATE_NOT_FOUND, detail);
+        return Failure::new(ErrorCode::TemplateNotFound, detail);
     }
     Failure::new(ErrorCode::ResourceNotFound, format!("No resource is named {name}."))
 }
@@ -418,13 +423,13 @@ fn caused(cause: Cause, resource: Option<&ResourceName>, group: Option<&Group>) 
                 group.map_or("of a region", Group::name)
             );
             let mut failure = Failure::new(ErrorCode::ResourceNotFound, detail);
-            failure.problem.set_budget(budget.as_str());
+            failure.problem.budget = Some(budget.to_string());
             failure
         }
         Cause::GrantExpired(lease) => {
             let mut failure = Failure::from(Refusal::LeaseEnded(LeaseState::Expired));
             if let Some(group) = group {
-                failure.problem.set_lease(&format!("{}.{lease}", group.name()));
+                failure.problem.lease = Some(format!("{}.{lease}", group.name()));
             }
             failure
         }
@@ -478,11 +483,19 @@ fn caused(cause: Cause, resource: Option<&ResourceName>, group: Option<&Group>) 
             ),
         ),
         Cause::PlacementMismatch { .. } => {
-            Failure::named(Problem::PLACEMENT_MISMATCH, format!("{cause}."))
+            Failure::new(ErrorCode::PlacementMismatch, format!("{cause}."))
         }
         Cause::NoPlacement { wanted, places } => Failure::new(
             ErrorCode::InvalidResource,
             format!("placement is {wanted:?}: must be one of {}.", places.join(", ")),
+        ),
+        Cause::PlacementRequired(places) => Failure::new(
+            ErrorCode::InvalidResource,
+            format!(
+                "placement is required in a cluster of several regions, and cannot be changed later: \
+                 one of {}.",
+                places.join(", ")
+            ),
         ),
         Cause::NoRegion(none) => Failure::bad_request(format!("{none}.")),
         Cause::BadPlacement(bad) => Failure::bad_request(format!("{bad}.")),

@@ -1,80 +1,66 @@
-//! Validates definitions without a node, for `resource apply --dry-run`. The handlers use the same
-//! conversions, so both reach the same verdict.
+//! Resolves definitions without a node, for the command line. The handlers use the same conversions.
 
-use ratequeue_api::{Problem, ResourceConfig, ResourceDetail, TemplateConfig};
-use ratequeue_limiter::{
-    Command, Condition, NamePattern, PutResource, RequestId, ResourceName, ResourceSpec,
-};
+use ratequeue_api::{ErrorCode, Problem, Resource, ResourceView};
+use ratequeue_limiter::{Change, Definition, InvalidResource, Omitted, ResourceSpec};
 
 use super::convert;
 use super::problem::Failure;
-use crate::service::copies;
 
 /// Fields of a response that are not settings. They are ignored in a definition.
-pub const READ_ONLY: [&str; 7] =
-    ["name", "version", "effective_index", "paused", "warnings", "template", "instances"];
-
-/// Validates a resource, and returns the feature level that it needs.
-///
-/// # Errors
-/// The problem that a node would respond with.
-pub fn resource(name: &str, config: &ResourceConfig) -> Result<u32, Box<Problem>> {
-    level(|request| put(request, ResourceName::new(name).map_err(bad_request)?, None, config))
-}
-
-/// Validates a template, and returns the feature level that it needs.
-///
-/// # Errors
-/// The problem that a node would respond with.
-pub fn template(name: &str, config: &TemplateConfig) -> Result<u32, Box<Problem>> {
-    let (pattern, config) = config.clone().into_parts();
-    level(|request| {
-        let name = ResourceName::new(name).map_err(bad_request)?.of_template();
-        put(request, name, Some(convert::template_pattern(&pattern)?), &config)
-    })
-}
-
-/// Validates a definition against the placement that it gets.
-///
-/// # Errors
-/// The problem that a node would respond with.
-pub fn placed(config: &ResourceConfig, placement: &str) -> Result<(), Box<Problem>> {
-    if config.regional_copies != Some(true) {
-        return Ok(());
-    }
-    copies::check_placement(placement).map_err(|refusal| problem(refusal.into()))
-}
-
-/// Returns the settings that a node would report for a definition, with all defaults filled in, or
-/// `None` if the definition is invalid.
-pub fn normalized(config: &ResourceConfig) -> Option<ResourceDetail> {
-    spec(config).as_ref().map(convert::settings)
-}
+pub const READ_ONLY: [&str; 8] = [
+    "name",
+    "version",
+    "effective_index",
+    "paused",
+    "warnings",
+    "template",
+    "follows",
+    "instances",
+];
 
 /// Returns a definition as a node would store it, or `None` if it is invalid.
-pub fn spec(config: &ResourceConfig) -> Option<ResourceSpec> {
+pub fn spec(config: &Resource) -> Option<ResourceSpec> {
     convert::existing_spec(config).ok()
 }
 
-fn put(
-    request: RequestId,
-    resource: ResourceName,
-    pattern: Option<NamePattern>,
-    config: &ResourceConfig,
-) -> Result<Command, Failure> {
-    let (spec, condition) = (convert::resource_spec(config)?, Condition::Any);
-    Ok(Command::PutResource(PutResource { request, resource, spec, condition, pattern }))
+/// Returns the settings and the own fields that a put with `replace` would give a name. `parents` are
+/// the definitions that it inherits from, the closest first.
+///
+/// # Errors
+/// The problem that a node would respond with.
+pub fn resolved(config: &Resource, parents: &[Definition]) -> Result<ResourceView, Box<Problem>> {
+    let Change::Put { definition, omitted, .. } =
+        convert::put(config, None, true).map_err(problem)?
+    else {
+        return Err(problem(Failure::bad_request("The request is not a put.")));
+    };
+    let spec = match omitted {
+        Omitted::Read { spec, is_edited } if is_edited || parents.is_empty() => *spec,
+        Omitted::Read { .. } | Omitted::Kept | Omitted::Inherited => {
+            let invalid =
+                |bad| problem(Failure::new(ErrorCode::InvalidResource, format!("{bad}.")));
+            inheriting(&definition, parents).map_err(invalid)?
+        }
+    };
+    let mut view = convert::settings(&spec);
+    view.own = definition.paths();
+    Ok(view)
 }
 
-fn level(command: impl FnOnce(RequestId) -> Result<Command, Failure>) -> Result<u32, Box<Problem>> {
-    let command = RequestId::new("validate").map_err(bad_request).and_then(command);
-    command.map(|command| command.level()).map_err(problem)
+/// Returns the spec of a name with these own fields and `parents`.
+///
+/// # Errors
+/// The result is invalid.
+pub fn inheriting(
+    own: &Definition,
+    parents: &[Definition],
+) -> Result<ResourceSpec, InvalidResource> {
+    let inherited = parents.iter().rfold(Definition::default(), |below, it| it.inheriting(&below));
+    own.inheriting(&inherited).resolve()
 }
 
 fn problem(failure: Failure) -> Box<Problem> {
-    Box::new(Problem { request_id: None, ..failure.into_problem(String::new()) })
-}
-
-fn bad_request(why: impl std::fmt::Display) -> Failure {
-    Failure::bad_request(format!("{why}."))
+    let mut problem = failure.into_problem(String::new());
+    problem.request_id = None;
+    Box::new(problem)
 }

@@ -202,7 +202,11 @@ impl Member {
         }
     }
 
-    async fn release_from_lost_region(&self, claim: &ClaimView) -> Result<(), SubmitError> {
+    /// Releases a reservation whose resource was lost with its region.
+    ///
+    /// # Errors
+    /// If the global group is unavailable.
+    pub async fn release_from_lost_region(&self, claim: &ClaimView) -> Result<(), SubmitError> {
         let unclaim = UnclaimName {
             resource: claim.resource.clone(),
             number: claim.number,

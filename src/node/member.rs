@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ratequeue_limiter::RegionRestore;
 use ratequeue_raft::Group;
 use ratequeue_storage::Identity;
 use tokio_util::task::AbortOnDropHandle;
@@ -22,6 +23,8 @@ pub struct Member {
     pub regions: Arc<Regions>,
     /// A corrupt checkpoint store was quarantined at startup.
     pub moved_aside: bool,
+    /// The restore of the whole cluster, if the global group may not have recorded it yet.
+    pub restore: Option<RegionRestore>,
     /// The task that publishes the feature level ceilings of both groups.
     pub(super) _levels: AbortOnDropHandle<()>,
 }

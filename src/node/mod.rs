@@ -16,8 +16,9 @@ mod options;
 pub mod overload;
 pub mod peer_calls;
 pub mod regions;
+mod restore_gap;
 pub mod restored;
-mod restored_region;
+pub mod restored_region;
 pub mod slow_reads;
 mod voters;
 
@@ -92,6 +93,8 @@ pub struct Node {
     history: HistorySaver,
     /// The queue for list requests.
     pub lists: SlowReadQueue,
+    /// The queue for reviews of large edits.
+    pub reviews: SlowReadQueue,
     /// The queue for rendering metrics.
     pub scrapes: SlowReadQueue,
     pub metrics: Metrics,
@@ -110,6 +113,7 @@ pub struct Node {
     may_wait: AtomicBool,
     /// The node has a backup of its region, which has yet to rejoin the cluster.
     restores_region: AtomicBool,
+    pub restored_templates: Mutex<restored_region::Templates>,
     data: Arc<DataDir>,
     member: OnceCell<Member>,
     /// Signals that the node has joined a cluster.
@@ -151,6 +155,7 @@ impl Node {
             history: HistorySaver::new(Arc::clone(&stats), data.path().join(keys::DIR_HISTORY)),
             stats,
             lists: SlowReadQueue::new(Duration::ZERO),
+            reviews: SlowReadQueue::new(Duration::ZERO),
             scrapes: SlowReadQueue::new(SCRAPE_INTERVAL_MIN),
             metrics: Metrics::default(),
             fast: FastCounters::default(),
@@ -163,6 +168,7 @@ impl Node {
             forming: bootstrap::BootstrapRequest::default(),
             may_wait: AtomicBool::new(bootstrap::is_restored(founding.as_ref())),
             restores_region: AtomicBool::new(restored_region::is_pending(&data)?),
+            restored_templates: Mutex::default(),
             founding: Mutex::new(founding),
             data,
             member: OnceCell::new(),
@@ -231,6 +237,7 @@ impl Node {
         // Verifies an existing identity, or writes a new one.
         self.data.write_identity(&identity)?;
         restored::begin(&self.data, self.founding(), &options.region).await?;
+        let restore = restore_gap::pending(&self.data)?;
         self.apply_region_backup().await?;
         let (store, opened) = StateStore::open(self.data.state_dir(), StateOptions::default())?;
 
@@ -279,7 +286,7 @@ impl Node {
         let moved_aside = opened.moved_aside.is_some();
         let holders = [&region, &global].map(|group| Holders::new(group, &self.fast));
         let regions = Arc::new(regions);
-        Ok(Member { identity, region, global, holders, regions, moved_aside, _levels })
+        Ok(Member { identity, region, global, holders, regions, moved_aside, restore, _levels })
     }
 
     async fn open_group(

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ratequeue_api::cluster::{ChangeAnswer, ChangeRequest, ClusterView, NodeReport, NodeView};
-use ratequeue_api::event::EventType;
+use ratequeue_api::event::EventKind;
 use ratequeue_codec::{self as codec, CodecError, schema};
 use ratequeue_limiter::{
-    NamePattern, ResourceFilter, ResourceName, ResourceView, RowKind, UsageFilter, UsageGap,
-    UsageKey, UsagePeriod, UsageRow,
+    NamePattern, NameSample, ResourceFilter, ResourceName, ResourceView, RowKind, UsageFilter,
+    UsageGap, UsageKey, UsagePeriod, UsageRow,
 };
 use ratequeue_raft::TransportError;
 use serde::{Deserialize, Serialize};
@@ -65,6 +65,8 @@ pub enum PeerCall {
     ReportAge,
     /// Checks whether the node is to restore its region from a backup. Needs feature level 9.
     RestoresRegion,
+    /// Returns the state of that restore. Needs feature level 10.
+    RestoreStatus,
 }
 
 /// A query for one page of a list in name order.
@@ -127,6 +129,16 @@ pub enum PeerAnswer {
     Appointed,
     ReportAge(Duration),
     RestoresRegion(bool),
+    RestoreStatus(RestoreStatus),
+}
+
+/// The state of a region's restore, on the node with the backup.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreStatus {
+    /// The reason why the restore waits for the operator.
+    pub obstacle: Option<String>,
+    /// The restored templates that the catalog no longer had.
+    pub returned: NameSample,
 }
 
 /// A page of a group's usage, and the days for which it may be incomplete.
@@ -261,12 +273,12 @@ pub struct EventFilter {
     /// Empty means all resources.
     pub resources: BTreeSet<ResourceName>,
     /// Empty means all kinds.
-    pub kinds: BTreeSet<EventType>,
+    pub kinds: BTreeSet<EventKind>,
 }
 
 impl EventFilter {
     /// Returns true if an event matches. `resource` is `None` for an event about the group.
-    pub fn passes(&self, kind: EventType, resource: Option<&ResourceName>) -> bool {
+    pub fn passes(&self, kind: EventKind, resource: Option<&ResourceName>) -> bool {
         let of_kind = self.kinds.is_empty() || self.kinds.contains(&kind);
         of_kind
             && resource.map_or(self.resources.is_empty(), |name| {
@@ -278,7 +290,7 @@ impl EventFilter {
 /// A serialized event, with the fields that are needed to filter it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublishedEvent {
-    pub kind: EventType,
+    pub kind: EventKind,
     /// `None` for an event about the group.
     pub resource: Option<ResourceName>,
     pub index: u64,
@@ -342,6 +354,7 @@ impl PeerAnswer {
             | Self::Appointed
             | Self::ReportAge(_)
             | Self::RestoresRegion(_)
+            | Self::RestoreStatus(_)
             | Self::Events(_)
             | Self::Report(_) => Ok(self),
         }
@@ -501,7 +514,7 @@ mod tests {
                     after: Some(300),
                     filter: EventFilter {
                         resources: [ResourceName::new("a").unwrap()].into(),
-                        kinds: [EventType::Granted].into(),
+                        kinds: [EventKind::Granted].into(),
                     },
                     hold_ms: 5,
                 }),

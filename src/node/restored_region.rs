@@ -3,9 +3,11 @@
 //! It becomes the node's regional group when the node is adopted. The node serves nothing until
 //! `cluster/restore/` has reconciled that group with the live cluster, and removed the backup.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ratequeue_limiter::ResourceName;
 use ratequeue_raft::InitialMembers;
 use ratequeue_storage::DataDir;
 
@@ -14,6 +16,17 @@ use super::restored::{first_number, unreadable};
 use super::{Node, StartError};
 use crate::backup::region::{self, RegionBackup};
 use crate::backup::{Definition, RestoreError, manifest_of};
+
+/// The templates that need attention in the restore. A restart forgets them.
+#[derive(Debug, Default)]
+pub struct Templates {
+    /// The templates that the operator has allowed the restore to give up.
+    pub may_drop: BTreeSet<String>,
+    /// The templates of the backup that the catalog no longer had.
+    pub returned: BTreeSet<ResourceName>,
+    /// The region's newer templates, whose `match` a template of the backup has taken back.
+    pub replaced: BTreeSet<ResourceName>,
+}
 
 /// Returns true if a data directory has the backup of a region, applied or not.
 pub(super) fn is_pending(data: &DataDir) -> Result<bool, StartError> {

@@ -123,6 +123,7 @@ impl Listening {
                 ];
                 tokio::join!(
                     node.follow_level(),
+                    node.record_restore(),
                     node.answer(relay),
                     node.watch_regions(),
                     checkup::run(&node),

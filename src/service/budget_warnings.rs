@@ -3,39 +3,12 @@
 use std::ops::Bound;
 
 use ratequeue_limiter::{
-    BudgetEntry, Ineligible, LogTime, ResourceFilter, ResourceName, ResourceSpec, ResourceView,
-    SPEND, State,
+    BudgetEntry, Ineligible, LogTime, ResourceFilter, ResourceName, ResourceView, SPEND, State,
 };
 use ratequeue_raft::Group;
 
 use super::{Decided, Routed, Service};
 use crate::node::slow_reads::PIECE;
-
-/// Warns about each budget that applied to a name `before` a put, and is now in neither list.
-pub fn dropped(before: Option<&ResourceSpec>, after: &ResourceView) -> Vec<String> {
-    let (name, spec) = (after.name.template_name(), &after.spec);
-    let earlier = before.into_iter().flat_map(ResourceSpec::budget_entries);
-    let dropped = earlier.filter(|(entry, _)| spec.budget_entries().all(|(own, _)| own != *entry));
-    let warning = |(entry, is_shadow)| {
-        format!(
-            "Budget \"{entry}\" is no longer charged for {name}, because a put replaces the whole \
-             definition. To keep it, list it in \"{}\".",
-            if is_shadow { "shadow_budgets" } else { "budgets" }
-        )
-    };
-    dropped.map(warning).collect()
-}
-
-/// Warns if a put has left out the `regional_copies` that applied to a name before.
-pub fn dropped_copies(before: Option<&ResourceSpec>, after: &ResourceView) -> Option<String> {
-    (before?.regional_copies && !after.spec.regional_copies).then(|| {
-        format!(
-            "{} no longer has regional_copies, because a put replaces the whole definition. \
-             Regional resources that use it as a budget now reject their requests.",
-            after.name.template_name()
-        )
-    })
-}
 
 /// Warns if a definition limits spend, but has a setting that a budget must not have.
 pub fn ineligible_cap(view: &ResourceView) -> Option<String> {

@@ -59,8 +59,9 @@ impl Service {
     /// The request is intended for another node or does not match this one's configuration.
     pub async fn adopt(&self, request: AdoptRequest) -> Result<AdoptAnswer, ServiceError> {
         self.check_adoption(&request)?;
+        let AdoptRequest { cluster_id, founding, reach, drop_templates, .. } = request;
+        self.node.restored_templates.lock().may_drop = drop_templates.into_iter().collect();
         // Spawned, so that a client disconnect cannot interrupt it.
-        let AdoptRequest { cluster_id, founding, reach, .. } = request;
         let node = Arc::clone(&self.node);
         let adopting = tokio::spawn(async move {
             cluster::bootstrap::adopt(&node, &cluster_id, founding.as_ref()).await

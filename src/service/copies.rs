@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use ratequeue_api::cluster::{ReportView, ReportsView};
 use ratequeue_limiter::{
-    BudgetFault, BudgetRefusal, InvalidResource, LEVEL_COPIES, Refusal, ResourceName, ResourceSpec,
+    BudgetFault, BudgetRefusal, Change, InvalidResource, LEVEL_COPIES, Refusal, ResourceName,
+    ResourceSpec,
 };
 use ratequeue_raft::{Applied, Group, SubmitError};
 
@@ -26,6 +27,14 @@ pub fn check_placement(placement: &str) -> Result<(), Refusal> {
     }
     let allowed = format!("needs the placement global, not {placement}");
     Err(Refusal::InvalidResource(InvalidResource::new("regional_copies", allowed)))
+}
+
+/// Like [`check_placement`], if a change turns the setting on.
+///
+/// # Errors
+/// It does, and the placement is a region.
+pub fn check_change(change: &Change, placement: &str) -> Result<(), Refusal> {
+    if change.enables_copies() { check_placement(placement) } else { Ok(()) }
 }
 
 /// Returns the budget that a decision did not find, if that is a global one with copies.

@@ -32,7 +32,7 @@ pub struct UsagePage {
     pub gaps: Vec<UsageGap>,
     /// The removed regions that may have had usage in these days.
     pub removals: Vec<RegionRemoval>,
-    /// The restores of regions that may have lost usage of these days.
+    /// The restores that may have lost usage of these days.
     pub restores: Vec<RegionRestore>,
 }
 
@@ -69,7 +69,9 @@ impl Service {
         let (mut removals, mut restores) = global.read(|state| {
             (state.removals(period, &query.filter), state.restores_in(period, &query.filter))
         });
-        restores.retain(|restore| is_wanted(restore.region.as_str()));
+        let pending = member.restore.clone().filter(|it| it.touches(period, &query.filter));
+        restores.extend(pending.filter(|it| !restores.contains(it)));
+        restores.retain(|restore| restore.is_of_cluster() || is_wanted(restore.region.as_str()));
         removals.retain(|removal| is_wanted(removal.region.as_str()));
         let mut own = vec![(region, true), (global, matches!(of_global, Some(Ok(_))))];
         own.retain(|(group, _)| is_wanted(group.name()));

@@ -74,6 +74,8 @@ pub enum Cause {
     PlacementMismatch { first: (ResourceName, String), other: (ResourceName, String) },
     #[error("there is no placement {wanted:?}: it must be one of {places:?}")]
     NoPlacement { wanted: String, places: Vec<String> },
+    #[error("a new definition needs a placement: one of {0:?}")]
+    PlacementRequired(Vec<String>),
     #[error(transparent)]
     NoRegion(NoRegion),
     #[error("{0}")]
@@ -175,14 +177,6 @@ impl ServiceError {
         matches!(*self.cause, Cause::Refused(Refusal::LeaseNotFound))
     }
 
-    /// Returns true if a change failed in a way that it does for a name that a template matches.
-    pub fn may_be_instance(&self) -> bool {
-        matches!(
-            *self.cause,
-            Cause::Refused(Refusal::ResourceNotFound | Refusal::IsInstance { .. })
-        )
-    }
-
     /// Returns true if a precondition failed or the idempotency key belongs to another request.
     pub fn is_conflict(&self) -> bool {
         matches!(
@@ -199,7 +193,10 @@ impl ServiceError {
     pub fn is_refusal(&self) -> bool {
         match &*self.cause {
             Cause::Refused(
-                Refusal::ClaimOutdated { .. } | Refusal::NamePast(_) | Refusal::Internal(_),
+                Refusal::ClaimOutdated { .. }
+                | Refusal::Unreviewed
+                | Refusal::NamePast(_)
+                | Refusal::Internal(_),
             ) => false,
             Cause::Refused(_) | Cause::Unavailable(SubmitError::Overloaded) => true,
             Cause::Hopeless(_)
@@ -209,6 +206,7 @@ impl ServiceError {
             | Cause::BeingCreated { .. }
             | Cause::PlacementMismatch { .. }
             | Cause::NoPlacement { .. }
+            | Cause::PlacementRequired(_)
             | Cause::LeaseBeforeRestore
             | Cause::NoRegion(_)
             | Cause::BadPlacement(_)

@@ -189,7 +189,7 @@ fn resources_of(group: &Group, query: &ResourceQuery) -> RegionPage {
 
 fn templates_of(group: &Group, query: &PageQuery) -> RegionPage<TemplateView> {
     let is_readable = |view: &ResourceView| {
-        let covers = |own| view.pattern.as_ref().is_some_and(|pattern| includes(own, pattern));
+        let covers = |own| includes(own, &view.reach());
         query.readable.as_ref().is_none_or(|patterns| patterns.iter().any(covers))
     };
 

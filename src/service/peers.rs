@@ -48,6 +48,9 @@ impl<A: ApiHandler> PeerHandler for Dispatcher<A> {
                 PeerCall::RestoresRegion => {
                     Ok(PeerAnswer::RestoresRegion(service.node.restores_region()))
                 }
+                PeerCall::RestoreStatus => Ok(PeerAnswer::RestoreStatus(
+                    crate::cluster::restore_status(&service.node).await,
+                )),
                 PeerCall::Change(request) => {
                     service.change_members(request).await.map(PeerAnswer::Change)
                 }

@@ -1,7 +1,7 @@
 //! Creates or replaces a resource: locates it, or reserves its name in the catalog and creates it.
 //!
 //! - An unreserved name is reserved, after asking its recent placements whether this is a retry.
-//! - A name placed here gets `PutClaimed`. If the reservation is outdated, it is renewed.
+//! - A name placed here is edited under that reservation. If the reservation is outdated, it is renewed.
 //! - A name placed in another region is relayed there.
 //! - A name with a different placement than requested is a conflict, unless the reservation was
 //!   abandoned, in which case it is taken over.
@@ -14,21 +14,23 @@
 use std::sync::Arc;
 
 use ratequeue_limiter::{
-    ClaimView, Command, Condition, NamePattern, Placement, PutClaimed, PutResource, Refusal, Reply,
+    ClaimName, ClaimView, Condition, Edit, EditAttempt, NamePattern, Placement, Refusal, Reply,
     ResourceName, ResourceView,
 };
 use ratequeue_raft::{Group, SubmitError};
 
+use super::edit;
 use super::error::{Cause, ServiceError};
 use super::fast::await_holders;
 use super::relay::{REPLY_TIMEOUT, RelayError};
 use super::resources::exists_in;
 use super::router::{RequestKind, Router, not_relayed};
-use super::{Decided, RequestContext, Routed, Service, copies, scoped};
+use super::scoped::Decision;
+use super::{Decided, RequestContext, Routed, Service, copies};
 use crate::config::GLOBAL;
-use crate::node::Member;
 use crate::node::catalog::Home;
 use crate::node::peer_calls::{PeerAnswer, PeerCall, Verdict};
+use crate::node::{Member, Node};
 
 /// Attempts before giving up against concurrent creates and deletes of the same name.
 const ROUNDS_MAX: usize = 5;
@@ -42,10 +44,12 @@ pub struct Put {
 
 /// The state of one put.
 struct PutResourceFlow<'a> {
+    node: &'a Node,
     member: &'a Member,
     context: &'a RequestContext,
     router: Router<'a>,
-    put: PutResource,
+    /// A put, or a patch that makes an instance an override.
+    put: Edit,
     /// The requested placement, if any.
     wanted: Option<Placement>,
 }
@@ -73,8 +77,9 @@ impl Service {
     /// The resource is invalid, has another placement or version, or a group is unavailable.
     pub async fn put(
         &self,
-        put: PutResource,
+        put: Edit,
         wanted: Option<&str>,
+        dry_run: bool,
         context: &RequestContext,
     ) -> Result<Routed<Put>, ServiceError> {
         let resource = put.resource.clone();
@@ -86,10 +91,11 @@ impl Service {
         let putting = tokio::spawn(async move {
             let (member, context) = (node.joined_member()?, &context);
             let router = Router::new(&node, context, RequestKind::Put)?;
-            PutResourceFlow { member, context, router, put, wanted }.run().await
+            let flow = PutResourceFlow { node: &node, member, context, router, put, wanted };
+            if dry_run { flow.predict().await } else { flow.run().await }
         });
         let put = putting.await.unwrap_or_else(|_| Err(SubmitError::UnknownOutcome.into()));
-        if let Ok(Routed::Local(Decided { group, index, .. })) = &put {
+        if let Ok(Routed::Local(Decided { group, index: index @ Some(_), .. })) = &put {
             await_holders(group, &resource, *index).await;
         }
         self.keep_resource_in_region(&resource, put.map_err(about))
@@ -126,6 +132,44 @@ impl PutResourceFlow<'_> {
         Err(Cause::Moving.into())
     }
 
+    /// Returns the result that [`PutResourceFlow::run`] would have, without reserving anything.
+    async fn predict(self) -> Result<Routed<Put>, ServiceError> {
+        let placement = match self.member.locate_reserved_linearizable(self.name()).await? {
+            Some(home) if self.is_in_conflict(&home) => return Err(self.conflict(home, true)),
+            Some(home) => home.placement,
+            None => {
+                let (resource, pattern) = (self.name().clone(), self.pattern().cloned());
+                let placement = self.default_placement().await?;
+                let claim = ClaimName { resource, placement, after: 0, pattern };
+                match self.member.global.read(|state| state.check_overlap(&claim)) {
+                    Err(Refusal::ClaimConflict(other)) => return Err(self.overlap(other)),
+                    checked => checked?,
+                }
+                claim.placement.to_string()
+            }
+        };
+        let Some(group) = self.member.group_of(&placement) else {
+            if self.context.is_relayed {
+                return Err(Cause::WrongRegion.into());
+            }
+            let relayed = self.router.relay(&placement).await;
+            return relayed.map(Routed::Relayed).map_err(|error| not_relayed(&placement, error));
+        };
+        copies::check_change(&self.put.change, &placement)?;
+        let predicted = edit::predict(self.node, group, self.put.clone(), &self.context.caller);
+        here(group, predicted.await?)
+    }
+
+    fn pattern(&self) -> Option<&NamePattern> {
+        self.put.change.pattern()
+    }
+
+    /// Returns true if a name is reserved for another placement or pattern than requested.
+    fn is_in_conflict(&self, home: &Home) -> bool {
+        self.wanted.as_ref().is_some_and(|to| to.as_str() != home.placement)
+            || home.claim.as_ref().is_some_and(|claim| !self.has_pattern_of(claim))
+    }
+
     fn name(&self) -> &ResourceName {
         &self.put.resource
     }
@@ -154,8 +198,7 @@ impl PutResourceFlow<'_> {
             },
         };
 
-        let is_misplaced = self.wanted.as_ref().is_some_and(|to| to.as_str() != home.placement);
-        if is_misplaced || home.claim.as_ref().is_some_and(|claim| !self.has_pattern_of(claim)) {
+        if self.is_in_conflict(&home) {
             return self.settle(&home).await;
         }
 
@@ -175,26 +218,47 @@ impl PutResourceFlow<'_> {
         }
     }
 
-    /// Returns the placement for a new resource.
-    fn default_placement(&self) -> Result<Placement, ServiceError> {
-        match &self.wanted {
-            Some(wanted) => Ok(wanted.clone()),
-            None => Placement::new(self.member.region.name())
-                .map_err(|bad| Cause::BadPlacement(bad).into()),
+    /// Returns the placement for a new definition: the requested one, that of its template or plan, or
+    /// the only region.
+    async fn default_placement(&self) -> Result<Placement, ServiceError> {
+        if let Some(wanted) = &self.wanted {
+            return Ok(wanted.clone());
         }
+        let prefix = self.pattern().and_then(|pattern| ResourceName::new(pattern.prefix()).ok());
+        let related = || {
+            let mut names = [self.name()].into_iter().chain(&prefix).chain(self.put.change.plan());
+            names.find_map(|name| self.member.locate(name))
+        };
+        if related().is_none() && !self.member.regions.others().is_empty() {
+            // This node may not have learned of the template yet.
+            self.member.global.read_barrier().await?;
+            related().ok_or_else(|| Cause::PlacementRequired(self.member.places()))?;
+        }
+        let placement = related().map_or(self.member.region.name().to_owned(), |it| it.placement);
+        Placement::new(&placement).map_err(|bad| Cause::BadPlacement(bad).into())
     }
 
     fn has_pattern_of(&self, claim: &ClaimView) -> bool {
-        claim.pattern == self.put.pattern
+        claim.pattern.as_ref() == self.pattern()
     }
 
     /// Reserves the name, and resolves a conflict with an overlapping reservation if it can.
     async fn claim_anew(&self) -> Result<Claimed, ServiceError> {
-        let other = match self.claim_at(&self.default_placement()?).await? {
+        let placement = match self.default_placement().await {
+            Ok(placement) => placement,
+            // The first attempt needed no placement if the resource still existed.
+            Err(error) if self.context.can_retry => {
+                let retained =
+                    self.retained_result(&self.member.past_placements(self.name())).await?;
+                return Ok(Claimed::Never(Round::Done(retained.ok_or(error)?)));
+            }
+            Err(error) => return Err(error),
+        };
+        let other = match self.claim_at(&placement).await? {
             Ok(claimed) => return Ok(claimed),
             Err(other) => other,
         };
-        let own = self.put.pattern.as_ref().map_or(self.name().as_str(), NamePattern::as_str);
+        let own = self.pattern().map_or(self.name().as_str(), NamePattern::as_str);
         let is_taken = other.pattern.is_some() && self.has_pattern_of(&other);
         let is_enclosed = other.pattern.as_ref().is_some_and(|pattern| pattern.covers(own));
         if self.wanted.is_none() && is_enclosed && !is_taken {
@@ -207,11 +271,21 @@ impl PutResourceFlow<'_> {
             self.give_back(name, place).await?;
             return Ok(Claimed::Never(Round::Again(None)));
         }
-        if is_taken {
-            let why = format!("match {own} belongs to the template {}", name.template_name());
-            return Err(Refusal::TemplateConflict(why).into());
+        Err(self.overlap(other))
+    }
+
+    /// The error for a new name that overlaps another reservation.
+    fn overlap(&self, other: ClaimView) -> ServiceError {
+        match other.pattern.as_ref().filter(|_| self.has_pattern_of(&other)) {
+            Some(own) => {
+                let why = format!(
+                    "match {own} belongs to the template {}",
+                    other.resource.template_name()
+                );
+                Refusal::TemplateConflict(why).into()
+            }
+            None => Refusal::ClaimConflict(other).into(),
         }
-        Err(Refusal::ClaimConflict(other).into())
     }
 
     /// Reserves the name, unless this is a retry of a put whose resource was since deleted. The
@@ -251,8 +325,7 @@ impl PutResourceFlow<'_> {
         placement: &Placement,
         after: u64,
     ) -> Result<Result<(Home, bool), Refusal>, ServiceError> {
-        let claimed =
-            self.member.claim(self.name(), self.put.pattern.as_ref(), placement, after).await;
+        let claimed = self.member.claim(self.name(), self.pattern(), placement, after).await;
         let claimed = claimed.map_err(|error| {
             // A reservation alone has no visible effect, and the next put finds it.
             if error == SubmitError::UnknownOutcome { SubmitError::NoQuorum } else { error }
@@ -305,17 +378,11 @@ impl PutResourceFlow<'_> {
 
     /// Puts without a reservation, which creates nothing and returns only a retained result.
     async fn retained_here(&self, group: &Group) -> Result<Option<Routed<Put>>, ServiceError> {
-        let command = PutClaimed { put: self.put.clone(), claim: 0, fencing_token: 0, scope: None };
-        let applied =
-            scoped::submit(self.member, group, Command::PutClaimed(command), &self.context.caller)
-                .await?;
-        match applied.outcome {
-            Ok(Reply::Put { created, resource }) => {
-                Ok(Some(here(group, Put { created, resource }, applied.index)))
-            }
-            Ok(_) => Err(ServiceError::unexpected_reply()),
+        let decision =
+            edit::decide(self.node, group, self.put.clone(), &self.context.caller).await?;
+        match decision.outcome {
             Err(Refusal::ClaimOutdated { .. }) => Ok(None),
-            Err(refusal) => Err(ServiceError::refused(self.name(), refusal).at(applied.index)),
+            Ok(_) | Err(_) => here(group, decision).map(Some),
         }
     }
 
@@ -325,45 +392,30 @@ impl PutResourceFlow<'_> {
         home: &Home,
         fresh: bool,
     ) -> Result<Round, ServiceError> {
-        if self.put.spec.regional_copies
-            && let Err(refusal) = copies::check_placement(group.name())
-        {
-            if fresh {
-                self.member.try_release_name(self.name()).await;
-            }
-            return Err(ServiceError::refused(self.name(), refusal));
-        }
         let claim = home.claim.as_ref();
-        let command = PutClaimed {
-            put: self.put.clone(),
+        let attempt = EditAttempt {
             claim: claim.map_or(0, |claim| claim.number),
             fencing_token: claim.map_or(0, |claim| claim.fencing_token),
-            scope: None,
+            ..EditAttempt::default()
         };
-
-        let applied =
-            scoped::submit(self.member, group, Command::PutClaimed(command), &self.context.caller)
-                .await?;
-        match applied.outcome {
-            Ok(Reply::Put { created, resource }) => {
-                if fresh && resource.effective_index != applied.index {
-                    // This is the result of an earlier attempt, and the resource may have been
-                    // deleted since.
-                    self.member.try_release_name(self.name()).await;
-                }
-                Ok(Round::Done(here(group, Put { created, resource }, applied.index)))
-            }
-            Ok(_) => Err(ServiceError::unexpected_reply()),
-            // The resource was deleted since it was located, or its half-finished reservation was
-            // freed.
-            Err(Refusal::ClaimOutdated { fence }) => self.claim_again(claim, fence).await,
-            Err(refusal) => {
-                if fresh {
-                    self.member.try_release_name(self.name()).await;
-                }
-                Err(ServiceError::refused(self.name(), refusal).at(applied.index))
-            }
+        let edit = Edit { attempt, ..self.put.clone() };
+        let decision = match copies::check_change(&edit.change, group.name()) {
+            Ok(()) => edit::decide(self.node, group, edit, &self.context.caller).await?,
+            Err(refusal) => Decision::refused(refusal),
+        };
+        // The resource was deleted since it was located, or its half-finished reservation was freed.
+        if let Err(Refusal::ClaimOutdated { fence }) = decision.outcome {
+            return self.claim_again(claim, fence).await;
         }
+
+        let result = here(group, decision);
+        // A result may also be that of an earlier attempt, whose resource has been deleted since.
+        let is_new = matches!(&result, Ok(Routed::Local(Decided { value, index, .. }))
+            if Some(value.resource.effective_index) == *index);
+        if fresh && !is_new {
+            self.member.try_release_name(self.name()).await;
+        }
+        result.map(Round::Done)
     }
 
     /// Renews a fenced reservation, if it still exists.
@@ -398,19 +450,23 @@ impl PutResourceFlow<'_> {
             return Ok(Round::Again(None));
         }
 
-        let Home { placement: here, claim } = home;
+        Err(self.conflict(home, exists))
+    }
+
+    /// The error for a name that stays reserved for a different placement or pattern.
+    fn conflict(&self, Home { placement: here, claim }: Home, exists: bool) -> ServiceError {
         let wanted = self.wanted.as_ref().map(ToString::to_string).filter(|wanted| *wanted != here);
-        Err(match wanted {
+        match wanted {
             Some(wanted) if exists => Cause::LivesElsewhere { here, wanted }.into(),
             Some(wanted) => Cause::BeingCreated { here, wanted }.into(),
             None => {
                 let pattern = claim.and_then(|claim| claim.pattern);
-                let pattern = pattern.as_ref().map_or("", NamePattern::as_str);
+                let pattern = pattern.as_ref().map_or("absent", NamePattern::as_str);
                 let why =
                     format!("match is {pattern} and cannot change: delete the template first");
                 Refusal::TemplateConflict(why).into()
             }
-        })
+        }
     }
 
     async fn exists_at(&self, name: &ResourceName, placement: &str) -> Result<bool, ServiceError> {
@@ -437,6 +493,11 @@ impl PutResourceFlow<'_> {
     }
 }
 
-fn here(group: &Group, put: Put, index: u64) -> Routed<Put> {
-    Routed::Local(Decided::new(put, group, Some(index)))
+fn here(group: &Group, decision: Decision) -> Result<Routed<Put>, ServiceError> {
+    let (put, index) = match decision.reply()? {
+        (Reply::Put { created, resource }, index) => (Put { created, resource }, index),
+        (Reply::Patched(resource), index) => (Put { created: false, resource }, index),
+        _ => return Err(ServiceError::unexpected_reply()),
+    };
+    Ok(Routed::Local(Decided::new(put, group, index)))
 }

@@ -4,16 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ratequeue_limiter::{
-    Action, Command, DeleteResource, Patch, Refusal, Reply, ResourceName, ResourceSpec,
-    ResourceView,
+    Action, Command, Edit, Refusal, Reply, ResourceName, ResourceSpec, ResourceView,
 };
-use ratequeue_raft::{Applied, Group, SubmitError};
+use ratequeue_raft::{Group, SubmitError};
 
+use super::edit;
 use super::error::{Cause, ServiceError};
 use super::fast::await_holders;
-use super::router::{Handled, RequestKind, Router, decided};
-use super::{Caller, Decided, RequestContext, Routed, Service, copies, scoped, templates};
-use crate::node::{Member, Node};
+use super::router::{Attempt, Handled, RequestKind, Router};
+use super::scoped::Decision;
+use super::{Caller, Decided, RequestContext, Routed, Service, copies, templates};
+use crate::node::Node;
 
 /// Longest time that a delete waits for its name to be freed in the catalog.
 const FREE_NAME_WAIT: Duration = Duration::from_secs(1);
@@ -33,8 +34,8 @@ impl Service {
             group.read_barrier().await?;
             let view = group.read_now(|state, now| state.resource_at(name, now));
             let view = view.ok_or_else(|| ServiceError::resource_not_found(name))?;
-            if let Some(pattern) = view.pattern.as_ref().filter(|_| name.is_template()) {
-                context.caller.check_all(Action::Read, pattern)?;
+            if name.is_template() {
+                context.caller.check_all(Action::Read, &view.reach())?;
             }
             Ok((view, None))
         };
@@ -57,54 +58,70 @@ impl Service {
         Some(group.read(|state| state.resource(name).or_else(|| state.template_of(name)))?.spec)
     }
 
-    /// Patches, pauses or resumes a resource, or sets its usage. `placement` is the one that the
-    /// client expects.
+    /// Pauses or resumes a resource, or sets its usage.
     ///
     /// # Errors
-    /// The resource does not exist, has another placement, or would become invalid.
+    /// The resource does not exist.
     pub async fn change(
         &self,
         resource: &ResourceName,
         command: Command,
-        placement: Option<&str>,
         context: &RequestContext,
-    ) -> Result<Routed<Arc<ResourceView>>, ServiceError> {
-        let router = Router::new(&self.node, context, RequestKind::Patch)?;
-        let member = self.node.joined_member()?;
+    ) -> Attempt<Arc<ResourceView>> {
+        let change = async |group: Group| changed(group.submit(command.clone()).await?.into());
+        self.change_with(resource, context, change).await
+    }
+
+    /// Patches a resource or a template. `placement` is the one that the client expects.
+    ///
+    /// # Errors
+    /// The resource does not exist, has another placement, or would become invalid.
+    pub async fn patch(
+        &self,
+        patch: Edit,
+        placement: Option<&str>,
+        dry_run: bool,
+        context: &RequestContext,
+    ) -> Attempt<Arc<ResourceView>> {
+        let (resource, caller) = (&patch.resource, &context.caller);
         let change = async |group: Group| {
-            templates::authorize(&group, resource, &context.caller, Action::Resources).await?;
+            templates::authorize(&group, resource, caller, Action::Resources).await?;
             if let Some(wanted) = placement.filter(|wanted| *wanted != group.name()) {
                 return Err(placement_conflict(&group, resource, wanted).await);
             }
-            if let Command::PatchResource(change) = &command
-                && change.patch.regional_copies == Patch::Set(true)
-                && let Err(refusal) = copies::check_placement(group.name())
-                && is_defined_in(&group, resource)
-            {
-                return Err(ServiceError::refused(resource, refusal));
+            if is_defined_in(&group, resource) {
+                copies::check_change(&patch.change, group.name())?;
             }
-            let changed =
-                match (submit_change(member, &group, &command, &context.caller).await, &command) {
-                    (Err(error), Command::PatchResource(patch)) if error.may_be_instance() => {
-                        // The local replica must have the template that the leader has.
-                        group.wait_applied(error.index.unwrap_or_default()).await?;
-                        match self.patch_instance(&group, patch, context).await {
-                            Some(patched) => patched,
-                            None if error.is_not_found()
-                                && !exists_in(&group, resource).await? =>
-                            {
-                                Err(error)
-                            }
-                            None => submit_change(member, &group, &command, &context.caller).await,
-                        }
-                    }
-                    (changed, _) => changed,
-                };
-            let (view, index) = changed.map_err(|error| error.about(resource))?;
-            await_holders(&group, resource, index).await;
-            Ok((view, index))
+            if dry_run {
+                return changed(edit::predict(&self.node, &group, patch.clone(), caller).await?);
+            }
+            let decision = edit::decide(&self.node, &group, patch.clone(), caller).await?;
+            if !matches!(decision.outcome, Err(Refusal::ClaimOutdated { .. })) {
+                return changed(decision);
+            }
+            // An instance becomes an override. This node reserves its name, also for a relayed patch.
+            let context = RequestContext { can_retry: false, is_relayed: false, ..context.clone() };
+            match self.put(patch.clone(), Some(group.name()), false, &context).await? {
+                Routed::Local(put) => Ok((put.value.resource, put.index)),
+                Routed::Relayed(_) => Err(ServiceError::unexpected_reply()),
+            }
         };
-        self.keep_resource_in_region(resource, router.change_resource(resource, change).await)
+        self.change_with(resource, context, change).await
+    }
+
+    /// Routes a change, and delays its response until it binds all fast grants.
+    async fn change_with<F: Future<Output = Handled<Arc<ResourceView>>>>(
+        &self,
+        resource: &ResourceName,
+        context: &RequestContext,
+        change: impl Fn(Group) -> F,
+    ) -> Attempt<Arc<ResourceView>> {
+        let router = Router::new(&self.node, context, RequestKind::Patch)?;
+        let changed = router.change_resource(resource, change).await;
+        if let Ok(Routed::Local(Decided { group, index: index @ Some(_), .. })) = &changed {
+            await_holders(group, resource, *index).await;
+        }
+        self.keep_resource_in_region(resource, changed.map_err(|error| error.about(resource)))
     }
 
     /// Deletes a resource and frees its name. The operation completes even if the client
@@ -114,7 +131,8 @@ impl Service {
     /// The resource does not exist or has another version.
     pub async fn delete(
         &self,
-        delete: DeleteResource,
+        delete: Edit,
+        dry_run: bool,
         context: &RequestContext,
     ) -> Result<Routed<()>, ServiceError> {
         let resource = &delete.resource;
@@ -122,14 +140,19 @@ impl Service {
         let handle = async |group: Group| {
             templates::authorize(&group, resource, &context.caller, Action::Resources).await?;
             let (node, caller) = (Arc::clone(&self.node), context.caller.clone());
-            let deleting = tokio::spawn(delete_at(node, group, delete.clone(), caller));
-            let applied = deleting.await.unwrap_or(Err(SubmitError::UnknownOutcome))?;
-            let (reply, index) = decided(applied).map_err(|refused| refused.about(resource))?;
+            let decision = if dry_run {
+                edit::predict(&node, &group, delete.clone(), &caller).await?
+            } else {
+                let deleting = tokio::spawn(delete_at(node, group, delete.clone(), caller));
+                deleting.await.unwrap_or_else(|_| Err(SubmitError::UnknownOutcome.into()))?
+            };
+            let (reply, index) = decision.reply().map_err(|refused| refused.about(resource))?;
             let Reply::Deleted = reply else { return Err(ServiceError::unexpected_reply()) };
             Ok(((), index))
         };
         let deleted = router.change_resource(resource, handle).await;
         match &deleted {
+            _ if dry_run => {}
             Ok(Routed::Local(Decided { group, index, .. })) => {
                 await_holders(group, resource, *index).await;
             }
@@ -150,17 +173,11 @@ fn is_defined_in(group: &Group, name: &ResourceName) -> bool {
     group.read(|state| state.has_resource(name) || state.template_of(name).is_some())
 }
 
-async fn submit_change(
-    member: &Member,
-    group: &Group,
-    command: &Command,
-    caller: &Caller,
-) -> Handled<Arc<ResourceView>> {
-    let applied = scoped::submit(member, group, command.clone(), caller).await?;
-    let (Reply::Patched(view), index) = decided(applied)? else {
+fn changed(decision: Decision) -> Handled<Arc<ResourceView>> {
+    let (Reply::Patched(resource) | Reply::Put { resource, .. }, index) = decision.reply()? else {
         return Err(ServiceError::unexpected_reply());
     };
-    Ok((view, index))
+    Ok((resource, index))
 }
 
 /// Checks linearizably whether a resource exists in a local group.
@@ -174,7 +191,7 @@ pub async fn exists_in(group: &Group, resource: &ResourceName) -> Result<bool, S
 
 /// Builds the error for a patch that names a different placement.
 async fn placement_conflict(group: &Group, resource: &ResourceName, wanted: &str) -> ServiceError {
-    match exists_in(group, resource).await {
+    match group.read_barrier().await.map(|()| is_defined_in(group, resource)) {
         Ok(true) => {
             let (here, wanted) = (group.name().to_owned(), wanted.to_owned());
             ServiceError::from(Cause::LivesElsewhere { here, wanted }).about(resource)
@@ -187,13 +204,12 @@ async fn placement_conflict(group: &Group, resource: &ResourceName, wanted: &str
 async fn delete_at(
     node: Arc<Node>,
     group: Group,
-    delete: DeleteResource,
+    delete: Edit,
     caller: Caller,
-) -> Result<Applied, SubmitError> {
+) -> Result<Decision, ServiceError> {
     let resource = delete.resource.clone();
-    let Some(member) = node.member() else { return Err(SubmitError::ShuttingDown) };
-    let applied = scoped::submit(member, &group, Command::DeleteResource(delete), &caller).await?;
-    if matches!(applied.outcome, Ok(Reply::Deleted) | Err(Refusal::ResourceNotFound)) {
+    let decision = edit::decide(&node, &group, delete, &caller).await?;
+    if matches!(decision.outcome, Ok(Reply::Deleted) | Err(Refusal::ResourceNotFound)) {
         let freeing = tokio::spawn(async move {
             if let Some(member) = node.member() {
                 member.try_release_name(&resource).await;
@@ -203,5 +219,5 @@ async fn delete_at(
         // unavailable.
         let _ = tokio::time::timeout(FREE_NAME_WAIT, freeing).await;
     }
-    Ok(applied)
+    Ok(decision)
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ratequeue_api::detail::SeriesDetail;
 use ratequeue_api::lane::LaneStats;
+use ratequeue_api::series::StatsSeries;
 use ratequeue_limiter::{
     LaneLimits, LaneName, LaneUsage, QueueHead, ResourceName, ResourceSpec, ResourceUsage,
 };
@@ -48,7 +48,7 @@ pub struct SeriesQuery {
 /// Time series, and the first waiters of the resources that were requested by name.
 #[derive(Debug)]
 pub struct SeriesReport {
-    pub series: SeriesDetail,
+    pub series: StatsSeries,
     /// The resource, its group and its first waiter.
     pub heads: Vec<(ResourceName, String, QueueHead)>,
 }
@@ -230,7 +230,7 @@ fn heads_of(groups: &[Group], range: &RangeQuery) -> Vec<(ResourceName, String, 
 }
 
 /// Merges the series and the totals of these groups.
-fn series_of(node: &Node, groups: &[Group], query: SeriesQuery) -> SeriesDetail {
+fn series_of(node: &Node, groups: &[Group], query: SeriesQuery) -> StatsSeries {
     let SeriesQuery { mut range, region: _, after_ms } = query;
     let (stats, tier) = (&node.stats, range.tier);
     let end = stats.range_end(tier);
@@ -239,7 +239,7 @@ fn series_of(node: &Node, groups: &[Group], query: SeriesQuery) -> SeriesDetail 
     }
 
     let names: Vec<_> = groups.iter().map(Group::name).collect();
-    let mut all = SeriesDetail::default();
+    let mut all = StatsSeries::default();
     all.step_ms = tier.step_s * 1_000;
     all.end_ms = end * all.step_ms;
     all.sampled_ms = Some(stats.sampled_s() * 1_000);

@@ -125,7 +125,7 @@ impl Service {
             group.read_barrier().await?;
             let not_found = || ServiceError::resource_not_found(name);
             let template = group.read(|state| state.resource(name)).ok_or_else(not_found)?;
-            let pattern = template.pattern.clone().ok_or_else(not_found)?;
+            let pattern = template.reach();
             context.caller.check_all(Action::Read, &pattern)?;
             Ok((self.scans.of(group, &template, pattern).await?, None))
         };
@@ -162,9 +162,11 @@ fn scan(group: &Group, template: &ResourceName, pattern: &NamePattern) -> Scan {
     Scan { scanned, nearly_exhausted, paused_count, fullest, paused, ended: Instant::now() }
 }
 
-/// Returns true for an instance of the template, and for an override that would become one.
+/// Returns true for an instance of the template, for an override that would become one, and for a
+/// resource that has it as its plan.
 fn belongs_to(template: &ResourceName, view: &ResourceView, state: &State) -> bool {
     match &view.template {
+        _ if view.plan() == Some(template) => true,
         Some(own) => own == template,
         None => state.template_of(&view.name).is_some_and(|above| above.name == *template),
     }

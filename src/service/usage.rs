@@ -53,7 +53,7 @@ impl Service {
     ) -> Attempt<UsageReport> {
         let (name, command) = (&set.resource, Command::SetUsage(set.clone()));
         let Decided { group, index, contact, .. } =
-            match self.change(name, command, None, context).await? {
+            match self.change(name, command, context).await? {
                 Routed::Local(decided) => decided,
                 Routed::Relayed(reply) => return Ok(Routed::Relayed(reply)),
             };
@@ -72,7 +72,7 @@ impl Service {
     }
 }
 
-fn read_usage(
+pub(super) fn read_usage(
     group: &Group,
     name: &ResourceName,
     lane: Option<&LaneName>,

@@ -1,8 +1,8 @@
 //! Warnings about requests that are accepted but probably mistaken.
 
 use ratequeue_limiter::{
-    Cost, Grants, LaneKey, LaneSpec, LimitName, Load, Patch, Phase, Reply, ResourceName,
-    ResourcePatch, ResourceSpec, ResourceView, Rule, TtlMs, caps,
+    Cost, Grants, LimitName, Load, Patch, Phase, Reply, ResourcePatch, ResourceSpec, ResourceView,
+    Rule, TtlMs, caps,
 };
 
 /// The warning for a release or extend whose newer fields were dropped.
@@ -11,13 +11,6 @@ pub const FEEDBACK_IGNORED: &str = "The feedback in this request was ignored: it
 
 /// The start of the warning of [`capped_ttl`].
 pub const TTL_CAPPED: &str = "ttl_ms is capped";
-
-/// The end of the warning of [`new_instance`].
-pub const NEW_INSTANCE: &str =
-    "If you meant a name that is in use, check its spelling and its case.";
-
-/// Maximum number of dropped settings that a warning names.
-const DROPPED_NAMES_MAX: usize = 8;
 
 /// Warns about a TTL above the resource's maximum. Clients report each distinct warning once, so
 /// the text omits the resource, of which there may be one for each user.
@@ -31,15 +24,7 @@ pub fn capped_ttl(spec: &ResourceSpec, requested: Option<TtlMs>) -> Option<Strin
     })
 }
 
-/// Warns that a change had to create its instance, as it does for a mistyped tenant.
-pub fn new_instance(name: &ResourceName, template: &ResourceName) -> String {
-    let template = template.template_name();
-    format!(
-        "{name} had no usage, so this change created it from the template {template}. {NEW_INSTANCE}"
-    )
-}
-
-/// Warns about a map in `field` that no limit counts, because one typo would disable a limit.
+/// Warns about a usage report in `field` that no limit counts. Its work is done, so it is accepted.
 pub fn uncounted(view: &ResourceView, field: &str, load: &Load) -> Option<String> {
     let Load::Map(map) = load else { return None };
     let (resource, spec) = (&view.name, &view.spec);
@@ -75,7 +60,7 @@ pub fn of_definition<'a>(
     without_cost: impl Iterator<Item = &'a String>,
 ) -> Vec<String> {
     let never_fast = spec.limits.keys().filter_map(|name| never_fast(spec, name)).collect();
-    let mut all = [missing_cost(spec, without_cost), misleading_costs(spec), never_fast].concat();
+    let mut all = [missing_cost(spec, without_cost), never_fast].concat();
     if spec.grants != spec.effective_grants() {
         all.push("No grant can be fast, because the resource has budgets or prices.".to_owned());
     }
@@ -162,12 +147,8 @@ pub fn unscaled_bursts(spec: &ResourceSpec, patch: &ResourcePatch) -> Vec<String
 pub fn lost_window_bounds(before: Option<&ResourceSpec>, spec: &ResourceSpec) -> Vec<String> {
     let before = before.filter(|before| before.feedback.adaptive && !spec.feedback.adaptive);
     let warnings = spec.limits.iter().filter_map(|(name, limit)| {
-        let Rule::TokenBucket { quota, window_ms, .. } = limit.rule else { return None };
-        let was_bounded = before?.limits.get(name)? == limit
-            && window_ms <= caps::PACED_WINDOW_MS_MAX
-            && quota < caps::OPEN_QUOTA;
-        let burst = limit.rule.capacity();
-        (was_bounded && burst >= quota).then(|| {
+        let (quota, burst) = (limit.rule.quota(), limit.rule.capacity());
+        (before?.limits.get(name)? == limit && limit.relies_on_pace()).then(|| {
             format!(
                 "The resource is no longer adaptive, so limit \"{name}\" can admit {} in one window: \
                  its burst on top of its quota. Set \"algorithm\": \"sliding_window\", or a smaller \
@@ -177,88 +158,6 @@ pub fn lost_window_bounds(before: Option<&ResourceSpec>, spec: &ResourceSpec) ->
         })
     });
     warnings.collect()
-}
-
-/// Warns about each limit whose `cost` reads like a unit, but is only the name of a dimension.
-fn misleading_costs(spec: &ResourceSpec) -> Vec<String> {
-    let warnings = spec.limits.iter().filter_map(|(name, limit)| {
-        let Cost::Dimension(dimension) = &limit.cost else { return None };
-        let advice = match dimension.as_str() {
-            "request" | "requests" | "req" | "reqs" | "call" | "calls" | "count" | "acquires" => {
-                "To count requests, set \"cost\": \"one\"."
-            }
-            "token" | "tokens" | "total" | "total_tokens" => {
-                "To count the whole load, set \"cost\": \"load\"."
-            }
-            _ => return None,
-        };
-        Some(format!(
-            "Limit \"{name}\" counts only loads that have a dimension named \"{dimension}\". {advice}"
-        ))
-    });
-    warnings.collect()
-}
-
-/// Warns about each lane or prefix that a change has given settings of its own, if it thereby loses
-/// some of those that applied to it `before`.
-pub fn lost_lane_settings(before: Option<&ResourceSpec>, spec: &ResourceSpec) -> Vec<String> {
-    let Some(before) = before else { return Vec::new() };
-    let added = spec.lanes.iter().filter(|(key, _)| !before.lanes.contains_key(*key));
-    let warnings = added.filter_map(|(key, own)| {
-        let covers =
-            |outer: &&LaneKey| outer.prefix().is_some_and(|it| key.as_str().starts_with(it));
-        let outer = before.lanes.keys().filter(covers).max_by_key(|outer| outer.as_str().len())?;
-        let lost = missing_from(own, spec.lanes.get(outer)?);
-        (!lost.is_empty()).then(|| {
-            format!(
-                "Lane \"{key}\" now has its own settings, so it loses these of \"{outer}\": {}. To \
-                 keep them, set them for the lane too. A max that was dropped counts from 0 again: \
-                 `resource set-usage` corrects it.",
-                lost.join(", ")
-            )
-        })
-    });
-    warnings.collect()
-}
-
-/// Warns about the prices and lane settings that applied to a name `before` a put, and that the put
-/// left out. A program that puts its definition at every start erases an operator's changes this way.
-pub fn dropped_settings(before: Option<&ResourceSpec>, after: &ResourceView) -> Option<String> {
-    let (before, spec) = (before?, &after.spec);
-    let prices = before.prices.keys().filter(|key| !spec.prices.contains_key(*key));
-    let unconfigured = LaneSpec::default();
-    let lanes = before.lanes.iter().flat_map(|(key, earlier)| {
-        let lost = missing_from(spec.lanes.get(key).unwrap_or(&unconfigured), earlier);
-        lost.into_iter().map(move |setting| format!("lanes.{key}.{setting}"))
-    });
-    let mut dropped = prices.map(|key| format!("prices.{key}")).chain(lanes);
-    let named: Vec<_> = dropped.by_ref().take(DROPPED_NAMES_MAX).collect();
-    let others = match dropped.count() {
-        0 => String::new(),
-        count => format!(" and {count} more"),
-    };
-    (!named.is_empty()).then(|| {
-        format!(
-            "{} no longer has {}{others}, because a put replaces the whole definition. To change \
-             single settings, use a patch, `resource set` or `template set`.",
-            after.name.template_name(),
-            named.join(", ")
-        )
-    })
-}
-
-/// Lists the settings of `outer` that `own` leaves at their defaults.
-fn missing_from(own: &LaneSpec, outer: &LaneSpec) -> Vec<String> {
-    let default = LaneSpec::default().weight;
-    let weight = (own.weight == default && outer.weight != default).then_some(outer.weight);
-    let ceilings = outer.max.iter().filter(|(limit, _)| !own.max.contains_key(*limit));
-    let reserves = outer.reserve.iter().filter(|(limit, _)| !own.reserve.contains_key(*limit));
-    let max_waiting = outer.max_waiting.filter(|_| own.max_waiting.is_none());
-    (weight.map(|weight| format!("weight={weight}")).into_iter())
-        .chain(ceilings.map(|(limit, units)| format!("max.{limit}={units}")))
-        .chain(reserves.map(|(limit, units)| format!("reserve.{limit}={units}")))
-        .chain(max_waiting.map(|max| format!("max_waiting={max}")))
-        .collect()
 }
 
 /// Warns about each of these limits, which were defined without a `cost`, if it is charged the load

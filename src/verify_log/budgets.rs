@@ -55,7 +55,7 @@ impl Verifier {
         let Some((view, _)) = state.copy_of(name) else { return };
         let ledger = self.resources.entry(name.clone());
         let ledger = ledger.or_insert_with(|| Ledger::new(view.spec.clone()));
-        ledger.change(view.spec, state.now(), false, true);
+        ledger.change(view.spec, state.now(), false, state.feature_level());
         ledger.pause(view.paused.map_or(Some(0), |pause| pause.remaining_ms), state.now());
     }
 }

@@ -13,11 +13,12 @@
 use std::collections::{BTreeMap, HashMap};
 
 use ratequeue_limiter::{
-    LaneName, LeaseId, LeaseState, LimitName, LimitSpec, Load, LogTime, ResourceSpec, Rule, caps,
+    LEVEL_MAX, LaneName, LeaseId, LeaseState, LimitName, LimitSpec, Load, LogTime, ResourceSpec,
+    Rule, caps,
 };
 
 use super::decision::{Decision, DecisionKind};
-use super::limit::{Count, Held, Peak};
+use super::limit::{Count, Generations, Held, Peak, caps_debt};
 
 /// The recounts of the limits in which a lane has a ceiling or a reserve, by name.
 #[derive(Debug, Default)]
@@ -77,8 +78,9 @@ impl Lanes {
         if let Some(shares) = self.limits.get_mut(limit).filter(|it| it.generation != generation) {
             shares.generation = generation;
             shares.ceilings.clear();
+            let period = Generations { first: generation, last: generation };
             let reserves = shares.reserves.values_mut().map(|reserve| &mut reserve.used);
-            reserves.chain([&mut shares.total]).for_each(|count| count.enter_period(generation));
+            reserves.chain([&mut shares.total]).for_each(|count| count.enter_period(period));
         }
     }
 
@@ -201,7 +203,8 @@ impl Shares {
             let mut used = Count::without_bound(part);
             if is_bucket {
                 // Its earlier use is unknown, and may be the largest debt.
-                used.add(None, part.capacity().saturating_add(quota), at);
+                let most = part.capacity().saturating_add(quota);
+                used.add(None, if caps_debt(limit, LEVEL_MAX) { most } else { u64::MAX }, at);
             }
             Some((key.lane()?, Reserve { units, used }))
         });

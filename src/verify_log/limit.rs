@@ -3,7 +3,7 @@
 //! ```text
 //!   concurrency      the sum of the held costs
 //!   sliding_window   the sum of the charges in the last window
-//!   fixed_window     the sum of the charges since the last reset
+//!   fixed_window     the sum of the charges since the period first began
 //!   token_bucket     the excess over the refill: e = max(0, e - quota * t / window) + charge
 //! ```
 //!
@@ -14,7 +14,9 @@
 
 use std::collections::VecDeque;
 
-use ratequeue_limiter::{LeaseId, LimitSpec, Load, LogTime, Rule};
+use ratequeue_limiter::{
+    Cost, CurrentPeriod, LEVEL_EDITS, LeaseId, LimitSpec, Load, LogTime, Rule, SPEND, caps,
+};
 
 /// The result of checking a bound.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,6 +31,29 @@ pub struct Held {
     pub load: Load,
     /// The time of its latest charge.
     pub granted: LogTime,
+}
+
+/// The generations of a calendar that count in one period. There are several after a return from a
+/// wrong clock. The default stands for an unknown period.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Generations {
+    pub first: u64,
+    pub last: u64,
+}
+
+impl From<&CurrentPeriod> for Generations {
+    fn from(period: &CurrentPeriod) -> Self {
+        Self { first: period.counts_from(), last: period.generation }
+    }
+}
+
+/// Returns true if a limit has a cap on debt at a feature level.
+pub fn caps_debt(limit: &LimitSpec, level: u32) -> bool {
+    level < LEVEL_EDITS || !is_spend(limit)
+}
+
+pub fn is_spend(limit: &LimitSpec) -> bool {
+    matches!(&limit.cost, Cost::Dimension(name) if name.as_str() == SPEND)
 }
 
 /// The peak usage of a limit.
@@ -61,8 +86,9 @@ enum Used {
     Held(u64),
     /// Charges that may lie in the current window, oldest first, and their sum.
     Window { charges: VecDeque<Charge>, sum: u64 },
-    /// The units of one calendar period, which `generation` identifies.
-    Fixed { sum: u64, generation: u64 },
+    /// The units of one calendar period, and those of the latest ones before it, each with its first
+    /// generation.
+    Fixed { sum: u64, period: Generations, earlier: VecDeque<(u64, u64)> },
     /// The excess at a time, in units multiplied by the window in microseconds.
     Bucket { excess: u128, at: LogTime },
 }
@@ -145,8 +171,11 @@ impl Count {
                     _,
                 ) => false,
             };
-        if !carried {
-            self.used = Used::of(rule);
+        match &mut self.used {
+            used if !carried => *used = Used::of(rule),
+            // The calendar may be another one.
+            Used::Fixed { earlier, .. } => earlier.clear(),
+            Used::Held(_) | Used::Window { .. } | Used::Bucket { .. } => {}
         }
         if let (true, Used::Bucket { excess, .. }) = (caps_backlog, &mut self.used) {
             let most = u128::from(rule.capacity() + rule.quota()) * u128::from(window_us(rule));
@@ -161,6 +190,14 @@ impl Count {
         self.is_exact = false;
     }
 
+    /// Like [`Count::restart`], and lets no usage of an earlier period return.
+    pub fn set(&mut self, units: u64, at: LogTime) {
+        if let Used::Fixed { earlier, .. } = &mut self.used {
+            earlier.clear();
+        }
+        self.restart(units, at);
+    }
+
     /// Starts the count of a rate limit again, with `units` in use.
     pub fn restart(&mut self, units: u64, at: LogTime) {
         match &mut self.used {
@@ -171,11 +208,30 @@ impl Count {
         self.add(None, units, at);
     }
 
-    /// Moves a fixed window to a period, which resets it unless it is the one being counted.
-    pub fn enter_period(&mut self, current: u64) {
-        if matches!(self.used, Used::Fixed { generation, .. } if generation != current) {
-            self.used = Used::Fixed { sum: 0, generation: current };
+    /// Moves a fixed window to a period, which then counts the charges of all its generations.
+    pub fn enter_period(&mut self, next: Generations) {
+        let Used::Fixed { sum, period, earlier } = &mut self.used else { return };
+        if next == *period {
+            return;
         }
+        if next == Generations::default()
+            || (next.first > period.first && next.first <= period.last)
+        {
+            // The sums cannot be split between the two periods.
+            earlier.clear();
+        } else if *period != Generations::default() {
+            earlier.push_back((period.first, *sum));
+        }
+        let returned = earlier.iter().filter(|(first, _)| *first >= next.first);
+        *sum = returned.fold(0, |sum, (_, units)| sum.saturating_add(*units));
+        earlier.retain(|(first, _)| *first < next.first);
+        earlier.drain(..earlier.len().saturating_sub(caps::EARLIER_PERIODS_MAX));
+        *period = next;
+    }
+
+    /// Returns true if a fixed window would enter a period by more than a plain reset.
+    pub fn shares_usage_with(&self, next: Generations) -> bool {
+        matches!(self.used, Used::Fixed { period, .. } if period != next && next.first <= period.last)
     }
 
     /// Sets the held cost of a concurrency limit.
@@ -338,7 +394,9 @@ impl Used {
         match rule {
             Rule::Concurrency { .. } => Self::Held(0),
             Rule::SlidingWindow { .. } => Self::Window { charges: VecDeque::new(), sum: 0 },
-            Rule::FixedWindow { .. } => Self::Fixed { sum: 0, generation: 0 },
+            Rule::FixedWindow { .. } => {
+                Self::Fixed { sum: 0, period: Generations::default(), earlier: VecDeque::new() }
+            }
             Rule::TokenBucket { .. } => Self::Bucket { excess: 0, at: LogTime(0) },
         }
     }

@@ -2,9 +2,9 @@
 //!
 //! The decisions come from [`ratequeue_raft::Replay`], and are recounted by code that is
 //! independent of the limiter. Rate charges from before the starting checkpoint are unknown and not
-//! counted. The leases and blocks of that checkpoint are. An instance is recounted from the last
-//! change of its template on, and the ceilings and reserves of lanes from the last change of their
-//! resource. Setting the usage restarts the count of that limit and of the lanes. The pace of a
+//! counted. The leases and blocks of that checkpoint are. An instance or override is recounted from the
+//! last change that it took from a template, and the ceilings and reserves of lanes from the last change
+//! of their resource. Setting the usage restarts the count of that limit and of the lanes. The pace of a
 //! window longer than a minute is not recounted. Each group is verified alone, so a view of a global
 //! budget or a region's report counts as setting the usage.
 //!
@@ -14,6 +14,7 @@ mod accounts;
 mod blocks;
 mod budgets;
 mod decision;
+mod definitions;
 mod fast;
 mod lanes;
 mod limit;
@@ -25,8 +26,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ratequeue_limiter::{
-    LEVEL_FEEDBACK, LEVEL_PACE, LeaseId, LeaseView, Load, LogTime, Phase, ResourceName,
-    ResourceSpec, State, caps as core_caps,
+    Cost, LEVEL_EDITS, LEVEL_FEEDBACK, LEVEL_PACE, LeaseId, LeaseView, Load, LogTime, Phase,
+    ResourceName, ResourceSpec, State, caps as core_caps,
 };
 use ratequeue_raft::Replayed;
 use serde::Serialize;
@@ -34,8 +35,9 @@ use serde::Serialize;
 use accounts::Accounts;
 use blocks::Blocks;
 pub use decision::{BlockDecision, BudgetDecision, Decision, DecisionKind, cost_name, path_name};
+use definitions::Inheriting;
 use lanes::Lanes;
-use limit::{Check, Count, Held, Peak};
+use limit::{Check, Count, Generations, Held, Peak, caps_debt};
 use pace::Meters;
 
 /// Maximum breaches that are listed. Further ones are only counted.
@@ -59,6 +61,8 @@ pub struct Verifier {
     generation: u64,
     /// The feature level before the present entry.
     level: u32,
+    /// A time by which the feature level was at least 10.
+    counts_loads_since: Option<LogTime>,
     /// The blocks that end in the present entry.
     ended_blocks: Vec<u64>,
 }
@@ -79,6 +83,8 @@ struct Ledger {
     /// For an instance: the log index of the template version that is being counted, or 0 if
     /// that is unknown.
     template_index: Option<u64>,
+    /// `None` for an instance, a copy, or a definition from below level 10.
+    inheriting: Option<Inheriting>,
 }
 
 /// The result for one limit.
@@ -129,6 +135,7 @@ impl Verifier {
             accounts: Accounts::new(group, state),
             generation: state.last_generation(),
             level: state.feature_level(),
+            counts_loads_since: (state.feature_level() >= LEVEL_EDITS).then(|| state.now()),
             ..Self::default()
         };
         for name in state.copies() {
@@ -143,6 +150,8 @@ impl Verifier {
             for view in page {
                 let mut ledger = Ledger::new(view.spec);
                 ledger.template_index = view.template.map(|_| view.effective_index);
+                let inheriting = Inheriting { version: Some(view.effective_index), confirmed: 0 };
+                ledger.inheriting = view.lineage.map(|_| inheriting);
                 ledger.limits.values_mut().for_each(Count::resume);
                 if let Some(pause) = view.paused {
                     ledger.pause(pause.remaining_ms, state.now());
@@ -192,7 +201,7 @@ impl Verifier {
             }
             // The limits between two changes in one entry are unknown.
             let is_checked = changes.get(&decision.resource).is_none_or(|changes| *changes < 2);
-            let is_checked = self.follow_template(decision, state) && is_checked;
+            let is_checked = self.follow_templates(decision, state) && is_checked;
             self.enter_periods(&decision.resource, state, false);
             let is_checked = is_checked && self.generation == state.last_generation();
             self.recount_parts(decision, is_checked);
@@ -223,36 +232,11 @@ impl Verifier {
             }
         }
         (self.generation, self.level) = (state.last_generation(), state.feature_level());
+        if self.level >= LEVEL_EDITS {
+            self.counts_loads_since.get_or_insert(state.now());
+        }
         self.decisions += decisions.len() as u64;
         decisions
-    }
-
-    /// Starts a new count for an instance that is new or whose template has changed, since no event
-    /// reports either. Returns false if the limits at the time of the decision are unknown.
-    fn follow_template(&mut self, decision: &Decision, state: &State) -> bool {
-        if decision.template.is_none() {
-            return true;
-        }
-        let name = &decision.resource;
-        let Some(view) = state.resource(name).filter(|view| view.template.is_some()) else {
-            return false;
-        };
-        let index = Some(view.effective_index);
-        let ledger = self.resources.entry(name.clone());
-        let ledger = ledger.or_insert_with(|| Ledger::new(view.spec.clone()));
-        let is_known = view.effective_index < decision.index;
-        if ledger.template_index != index {
-            let held = ledger.held.keys().copied();
-            let gone: Vec<_> = held.filter(|id| state.lease(*id, state.now()).is_none()).collect();
-            gone.iter().for_each(|id| drop(ledger.held.remove(id)));
-            ledger.drop_stale_blocks(name, state, &self.ended_blocks);
-            ledger.change(view.spec, LogTime(decision.time_us), false, true);
-            ledger.template_index = if is_known { index } else { Some(0) };
-            if view.paused.is_none() {
-                ledger.paused_until = LogTime(0);
-            }
-        }
-        is_known
     }
 
     /// Moves the fixed windows of a resource to the current periods, or before those that are new.
@@ -264,10 +248,11 @@ impl Verifier {
         for (name, limit) in &ledger.spec.limits {
             let period = limit.calendar().and_then(|calendar| state.periods().get(&calendar));
             if let (Some(period), Some(count)) = (period, ledger.limits.get_mut(name.as_str())) {
-                let is_left = leaves_new && period.generation > self.generation;
-                let generation = if is_left { 0 } else { period.generation };
-                count.enter_period(generation);
-                ledger.lanes.enter_period(name, generation);
+                let has_returned = period.counts_from() < period.generation;
+                let is_left = leaves_new && (period.generation > self.generation || has_returned);
+                let period = if is_left { Generations::default() } else { period.into() };
+                count.enter_period(period);
+                ledger.lanes.enter_period(name, period.last);
             }
         }
     }
@@ -301,12 +286,15 @@ impl Verifier {
                     if is_stale && view.paused.is_none() {
                         ledger.paused_until = LogTime(0);
                     }
-                    ledger.change(
-                        view.spec,
-                        at,
-                        is_checked && !is_stale,
-                        state.feature_level() >= LEVEL_FEEDBACK,
-                    );
+                    // The entry that raises the level to 10 may have followed either rules.
+                    let level = state.feature_level();
+                    let has_risen = self.level < LEVEL_EDITS && level >= LEVEL_EDITS;
+                    ledger.change(view.spec, at, is_checked && !is_stale && !has_risen, level);
+                    // A template may have changed it again, later in this entry.
+                    let is_last = self.template_changed < decision.index;
+                    let version = is_last.then_some(view.effective_index);
+                    let inheriting = Inheriting { version, confirmed: decision.index };
+                    ledger.inheriting = view.lineage.map(|_| inheriting);
                 }
             }
             DecisionKind::Deleted => self.forget(name),
@@ -319,6 +307,9 @@ impl Verifier {
                 self.take_tokens(decision, *fencing_token, 1);
                 self.check_not_paused(decision);
                 let Some(load) = load else { return };
+                if is_checked {
+                    self.check_counted(decision, load);
+                }
                 let broken = self
                     .resources
                     .get_mut(name)
@@ -399,6 +390,24 @@ impl Verifier {
         }
     }
 
+    /// Checks that a limit counts the load of a committed grant. A waiter from below level 10 is exempt.
+    fn check_counted(&mut self, decision: &Decision, load: &Load) {
+        let (DecisionKind::Granted { waited_us, .. }, Some(ledger), Some(since)) =
+            (&decision.kind, self.resources.get(&decision.resource), self.counts_loads_since)
+        else {
+            return;
+        };
+        let counts = |cost: &Cost| *cost != Cost::One && load.mentions(cost);
+        let costs = || ledger.spec.limits.values().map(|limit| &limit.cost);
+        let is_counted = load.dimensions().next().is_none()
+            || ledger.spec.is_billed()
+            || costs().all(|cost| *cost == Cost::One)
+            || costs().any(counts);
+        if !is_counted && since.after_us(*waited_us) < LogTime(decision.time_us) {
+            self.breach(decision, None, "granted a load that no limit counts".to_owned());
+        }
+    }
+
     fn record_breaches(&mut self, decision: &Decision, broken: Option<Vec<(String, String)>>) {
         for (limit, detail) in broken.into_iter().flatten() {
             self.breach(decision, Some(limit), detail);
@@ -458,6 +467,7 @@ impl Ledger {
             held_most: 0,
             paused_until: LogTime(0),
             template_index: None,
+            inheriting: None,
         }
     }
 
@@ -469,7 +479,7 @@ impl Ledger {
     /// Restarts the count of a limit at `used`, unless only a lane was set, and those of the lanes.
     fn set_usage(&mut self, limit: &str, used: Option<u64>, at: LogTime) {
         if let (Some(count), Some(used)) = (self.limits.get_mut(limit), used) {
-            count.restart(used, at);
+            count.set(used, at);
         }
         self.lanes.change(&self.spec, at);
     }
@@ -494,14 +504,32 @@ impl Ledger {
         self.held_most = self.held_most.max(self.held.len() as u64);
     }
 
-    fn change(&mut self, spec: Arc<ResourceSpec>, at: LogTime, is_known: bool, is_level_4: bool) {
+    fn change(&mut self, spec: Arc<ResourceSpec>, at: LogTime, is_known: bool, level: u32) {
+        let is_level_4 = level >= LEVEL_FEEDBACK;
+        let renames =
+            if level >= LEVEL_EDITS { definitions::renames(&self.spec, &spec) } else { Vec::new() };
+        let moved = renames
+            .iter()
+            .map(|(old, new)| Some((new.to_string(), self.limits.remove(old.as_str())?)));
+        let moved: Vec<_> = moved.flatten().collect();
+        self.limits.extend(moved);
         self.limits.retain(|name, _| spec.limits.keys().any(|kept| kept.as_str() == name));
         for (name, limit) in &spec.limits {
-            let has_new_cost = self.spec.limits.get(name).is_some_and(|old| old.cost != limit.cost);
+            let has_new_cost = self.spec.limits.get(name).is_some_and(|old| old.cost != limit.cost)
+                && renames.iter().all(|(_, new)| *new != name);
             let carries_over = is_known && !(is_level_4 && has_new_cost);
             match self.limits.get_mut(name.as_str()) {
-                Some(count) => count.change(limit, at, carries_over, is_level_4),
-                None => drop(self.limits.insert(name.to_string(), Count::new(limit))),
+                Some(count) => {
+                    count.change(limit, at, carries_over, is_level_4 && caps_debt(limit, level))
+                }
+                None => {
+                    let mut count = Count::new(limit);
+                    // It may have taken over the usage of another in a change that is unknown.
+                    if !is_known && level >= LEVEL_EDITS {
+                        count.resume();
+                    }
+                    self.limits.insert(name.to_string(), count);
+                }
             }
         }
         // The refunds of an adaptive resource include units that only its slower pace took back, so

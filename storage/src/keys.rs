@@ -15,6 +15,7 @@
 //! | `state.damaged-<n>/` | a corrupt database, quarantined |
 //! | `history/` | the time series, which are disposable |
 //! | `restored.rqb` | a backup that has not been applied yet |
+//! | `lost-days.json` | the days whose usage that backup lacks, until the cluster has recorded them |
 //! | `region.rqb` | the same, for the restore of one region |
 //! | `region.rqb.applied` | that backup, until the region has rejoined its cluster |
 //!
@@ -50,6 +51,8 @@ pub const DIR_HISTORY: &str = "history";
 pub const DIR_SLOTS: &str = "slots";
 /// Name of a backup that has not been applied yet.
 pub const FILE_RESTORED: &str = "restored.rqb";
+/// Name of the file with the days whose usage a restored backup lacks.
+pub const FILE_LOST_DAYS: &str = "lost-days.json";
 /// Name of a backup from which the node's region is to be restored.
 pub const FILE_REGION: &str = "region.rqb";
 /// Its name from when it is applied until the region has rejoined its cluster.

@@ -42,6 +42,7 @@ pub use log::{
     Entry, Fsyncs, LogError, LogId, LogOptions, LogState, LogStore, OnDurable, ReadLimit, Vote,
     salvage,
 };
+pub use restored::LostDays;
 pub use space::{SpaceLimit, SpaceProbe, checkpoint_bytes, free_bytes};
 pub use state::{
     Header, Layout, Opened, Record, RecordKey, RecordSink, Slot, SlotError, SlotSpace, SlotWriter,

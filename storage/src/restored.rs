@@ -7,11 +7,49 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
-use crate::file::sync_dir;
+use serde::{Deserialize, Serialize};
+
+use crate::file::{sync_dir, write_atomic};
 use crate::identity::DataDir;
 use crate::keys;
 
+/// The UTC days from a backup to its restore, counted from 1970-01-01.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostDays {
+    /// The day of the backup.
+    pub from: i32,
+    /// The day of the restore.
+    pub to: i32,
+}
+
 impl DataDir {
+    /// Reads the days that a restore has lost, unless the cluster has recorded them.
+    ///
+    /// # Errors
+    /// On I/O errors, and if the file is corrupt.
+    pub fn lost_days(&self) -> io::Result<Option<LostDays>> {
+        match fs::read(self.path().join(keys::FILE_LOST_DAYS)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
+        }
+    }
+
+    /// Durably stores the days that a restore has lost.
+    ///
+    /// # Errors
+    /// On I/O errors.
+    pub fn write_lost_days(&self, days: LostDays) -> io::Result<()> {
+        write_atomic(&self.path().join(keys::FILE_LOST_DAYS), &serde_json::to_vec(&days)?)
+    }
+
+    /// Removes those days, once the cluster has recorded them.
+    ///
+    /// # Errors
+    /// On I/O errors.
+    pub fn remove_lost_days(&self) -> io::Result<()> {
+        fs::remove_file(self.path().join(keys::FILE_LOST_DAYS))
+    }
+
     /// Returns the path of the pending backup, which may not exist.
     #[must_use]
     pub fn restored(&self) -> PathBuf {

@@ -10,7 +10,6 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_api::client::{Client, EventMessage, EventReader, EventsRequest};
-use ratequeue_api::event::EventKind;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -101,18 +100,15 @@ async fn count_events(mut events: EventReader) -> BTreeMap<String, Counts> {
         }
 
         let counts = event_counts.entry(name).or_default();
-        match event.kind {
-            EventKind::Granted => increment(counts, &["granted"]),
-            EventKind::Released => increment(counts, &["released"]),
-            EventKind::Expired => increment(counts, &["expired"]),
-            EventKind::Cancelled => increment(counts, &["cancelled"]),
-            EventKind::TimedOut => increment(counts, &["timed_out"]),
-            EventKind::Rejected => increment(counts, &["refused"]),
-            EventKind::Queued => {}
-            EventKind::Lapsed
-            | EventKind::LimitChanged
-            | EventKind::Deleted
-            | EventKind::LeaderChanged => panic!("{event:?} was not expected"),
+        match event.kind.as_str() {
+            "granted" => increment(counts, &["granted"]),
+            "released" => increment(counts, &["released"]),
+            "expired" => increment(counts, &["expired"]),
+            "cancelled" => increment(counts, &["cancelled"]),
+            "timed_out" => increment(counts, &["timed_out"]),
+            "rejected" => increment(counts, &["refused"]),
+            "queued" => {}
+            _ => panic!("{event:?} was not expected"),
         }
         counts.insert("held", event.held.unwrap());
         counts.insert("waiting", event.queue_depth.unwrap());

@@ -40,7 +40,8 @@ async fn a_calendar_limit_is_enforced_and_reports_its_reset() {
     assert!(granted.header("ratelimit-policy").unwrap().contains(";w="));
 
     let patch = json!({"limits": {"calls": {"quota": 3, "time_zone": "America/Los_Angeles"}}});
-    let patched = client.patch("/v1/resources/r", patch).await;
+    client.patch("/v1/resources/r", patch.clone()).await.problem(409, "usage-would-be-lost");
+    let patched = client.patch("/v1/resources/r?discard_usage=true", patch).await;
     assert_eq!(patched.is(200).body["limits"]["calls"]["time_zone"], "America/Los_Angeles");
 }
 

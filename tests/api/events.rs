@@ -71,7 +71,8 @@ async fn events_arrive_in_order_with_the_state_of_the_resource() {
     let mut previous = (0, 0);
     for (kind, lease, counts) in expected {
         let event = next_event(&mut events).await;
-        assert_eq!((event.kind, &event.id), (kind, &lease.map(|lease| lease.id())), "{event:?}");
+        assert_eq!(event.kind, kind.as_str(), "{event:?}");
+        assert_eq!(event.id, lease.map(|lease| lease.id()), "{event:?}");
         assert_eq!(event.queue_depth.zip(event.held), counts, "{event:?}");
         assert_eq!((event.group.as_str(), event.resource.as_deref()), ("local", Some("r")));
         assert!((event.log_index, event.ordinal) > previous, "{event:?} after {previous:?}");
@@ -86,7 +87,7 @@ async fn events_arrive_in_order_with_the_state_of_the_resource() {
             assert_eq!((event.load, event.priority), (Some(1), Some(2)));
         }
         let reason = (kind == EventKind::Rejected).then_some("limit-exceeded");
-        assert_eq!(event.reason.map(|reason| reason.as_str()), reason);
+        assert_eq!(event.reason.as_deref(), reason);
         assert_eq!(event.version, (kind == EventKind::LimitChanged).then_some(2));
     }
 }
@@ -112,7 +113,7 @@ async fn events_are_filtered_by_kind_and_resource() {
     assert_eq!(next_event(&mut released).await.resource.as_deref(), Some("other/one"));
     for kind in [EventKind::Granted, EventKind::Released] {
         let event = next_event(&mut other).await;
-        assert_eq!((event.kind, event.resource.as_deref()), (kind, Some("other/one")));
+        assert_eq!((event.kind.parse(), event.resource.as_deref()), (Ok(kind), Some("other/one")));
     }
 }
 
@@ -164,7 +165,7 @@ async fn a_stream_without_matching_events_reports_its_progress() {
     let ids = raw_stream.read("id: ", 2).await;
     assert!(ids[1].split(',').any(|cursor| cursor == next), "{next} is not in {ids:?}");
     node.client.delete("/v1/resources/r").await.is(204);
-    assert_eq!(next_event(&mut events).await.kind, EventKind::Deleted);
+    assert_eq!(next_event(&mut events).await.kind, "deleted");
 }
 
 /// A request that resumes a stream at the event `id`. The response is read as raw text.

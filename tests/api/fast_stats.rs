@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ratequeue_api::client::{Client, EventsRequest, StreamMessage};
-use ratequeue_api::event::EventType;
+use ratequeue_api::client::{Client, EventMessage, EventsRequest};
+use ratequeue_api::event::EventKind;
 use serde_json::json;
 
 use super::metrics::{sample, samples};
@@ -15,8 +15,9 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 async fn stats_and_events_show_fast_grants() {
     let node = InProcessNode::start().await;
     let typed_client = Client::new(&node.url(), None, TIMEOUT).unwrap();
-    let mut events = typed_client.events_of_kinds(&EventsRequest::default(), &[EventType::Granted]);
-    assert!(matches!(events.next_detail().await.unwrap(), StreamMessage::Ready(_)));
+    let mut events = typed_client
+        .events(&EventsRequest { kinds: vec![EventKind::Granted], ..EventsRequest::default() });
+    assert!(matches!(events.next().await.unwrap(), EventMessage::Ready(_)));
     node.client.create_fast("r", large_limits()).await;
     let lease = node.client.acquire_until_fast_with_refunds("r", json!({"load": 7})).await;
 
@@ -39,8 +40,8 @@ async fn stats_and_events_show_fast_grants() {
 
     // Only the event of the last grant is marked as fast.
     loop {
-        let message = tokio::time::timeout(TIMEOUT, events.next_detail()).await.unwrap().unwrap();
-        let StreamMessage::Event(event) = message else { panic!("{message:?}") };
+        let message = tokio::time::timeout(TIMEOUT, events.next()).await.unwrap().unwrap();
+        let EventMessage::Event(event) = message else { panic!("{message:?}") };
         assert_eq!(event.fast, event.id == Some(lease.id()), "{event:?}");
         if event.fast {
             break;

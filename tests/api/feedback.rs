@@ -125,7 +125,7 @@ async fn usage_after_expiry_is_debited() {
 }
 
 #[tokio::test]
-async fn a_misspelled_dimension_keeps_its_charge_and_is_reported_everywhere() {
+async fn a_misspelled_dimension_in_a_report_keeps_its_charge_and_gets_a_warning() {
     let node = node_with(input_and_output_limits()).await;
     let client = &node.client;
     let assert_warns = |body: &Value| {
@@ -134,18 +134,11 @@ async fn a_misspelled_dimension_keeps_its_charge_and_is_reported_everywhere() {
     };
     let typo = json!({"inptu": 5});
 
-    assert_warns(&client.granted("r", json!({"load": typo})).await.body);
-    let items = json!({"items": [{"resource": "r", "load": typo}, {"resource": "r", "load": {"input": 70}}]});
-    let items = &client.post("/v1/acquire:batch", items).await.body["items"];
-    assert_warns(&items[0]);
-    assert!(items[1].get("warnings").is_none());
-
-    let id = items[1]["id"].as_str().unwrap();
+    let id = &client.granted("r", json!({"load": {"input": 70}})).await.id();
     assert_warns(&client.extend(id, json!({"used": typo})).await.body);
     assert_warns(&client.post(&release_path(id), json!({"used": typo})).await.body);
     assert_eq!(used(client, "itpm").await, 70);
-    // The four warnings are those of the acquire, the batch item, the extend and the release.
-    let counted = async || (client.stats("r").await["recent"]["usage_warnings"] == 4).then_some(());
+    let counted = async || (client.stats("r").await["recent"]["usage_warnings"] == 2).then_some(());
     eventually("the warnings are counted", counted).await;
 }
 
@@ -174,23 +167,6 @@ async fn a_request_limit_without_a_cost_gets_a_warning() {
     ] {
         let patched = client.patch("/v1/resources/r", json!({"limits": patch})).await;
         assert_eq!(patched.is(200).body.get("warnings").is_some(), has_warning, "{patch}");
-    }
-}
-
-#[tokio::test]
-async fn a_cost_named_requests_or_tokens_gets_a_warning() {
-    let node = InProcessNode::start().await;
-    for (cost, advice) in [
-        ("requests", Some(r#""cost": "one""#)),
-        ("tokens", Some(r#""cost": "load""#)),
-        ("images", None),
-        ("one", None),
-    ] {
-        let limit = json!({"kind": "rate", "quota": 5, "window_ms": 60_000, "cost": cost});
-        let created = node.client.create(cost, json!({"a": limit})).await;
-        let warning = created.body["warnings"][0].as_str();
-        assert_eq!(warning.is_some(), advice.is_some(), "{cost}");
-        assert!(warning.unwrap_or_default().contains(advice.unwrap_or_default()), "{warning:?}");
     }
 }
 

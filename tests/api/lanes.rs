@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratequeue_api::client::{self, EventsRequest, StreamMessage};
+use ratequeue_api::client::{self, EventMessage, EventsRequest};
 use serde_json::{Value, json};
 
 use super::metrics::{sample, samples};
@@ -100,12 +100,15 @@ async fn lane_settings_are_shown_and_patched() {
 
     let stored = client.get("/v1/resources/r").await.body["lanes"].clone();
     let other = json!({"weight": 1, "max": {"tpm": 5}});
-    assert_eq!(stored, json!({"a": {"weight": 4, "reserve": {"tpm": 2}}, "*": other}));
+    assert_eq!(
+        stored,
+        json!({"a": {"weight": 4, "max": {"tpm": 5}, "reserve": {"tpm": 2}}, "*": other})
+    );
     assert_eq!(
         patch(json!({"a": {"reserve": {"tpm": null}, "max_waiting": 7}, "*": null})).await,
-        Some(json!({"a": {"weight": 4, "max_waiting": 7}}))
+        Some(json!({"a": {"weight": 4, "max": {}, "max_waiting": 7}}))
     );
-    assert_eq!(patch(Value::Null).await, None);
+    assert_eq!(patch(Value::Null).await, Some(json!({})));
 }
 
 #[tokio::test]
@@ -163,7 +166,7 @@ async fn leases_and_events_name_their_lane() {
     let reader = client::Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
     let mut events = reader.events(&EventsRequest::default());
     // Skip the `ready` message that opens the stream.
-    events.next_detail().await.unwrap();
+    events.next().await.unwrap();
 
     let named = client.granted("r", json!({"lane": "team/a"})).await;
     let default = client.granted("r", json!({"lane": "default"})).await;
@@ -178,7 +181,7 @@ async fn leases_and_events_name_their_lane() {
         ("rejected", Some("b")),
         ("released", Some("team/a")),
     ] {
-        let StreamMessage::Event(event) = events.next_detail().await.unwrap() else {
+        let EventMessage::Event(event) = events.next().await.unwrap() else {
             panic!("expected a {kind} event")
         };
         assert_eq!((event.kind.as_str(), event.lane.as_deref()), (kind, lane));

@@ -16,7 +16,7 @@ async fn with_tenants(node: InProcessNode) -> InProcessNode {
 }
 
 #[tokio::test]
-async fn only_a_change_that_creates_its_instance_warns() {
+async fn a_change_creates_its_instance_because_programs_pass_exact_ids() {
     let node = with_tenants(InProcessNode::start().await).await;
     let client = &node.client;
     let changes = [
@@ -30,32 +30,11 @@ async fn only_a_change_that_creates_its_instance_warns() {
             let path = format!("/v1/resources/{name}{route}");
             client.request(method.clone(), &path, &[], Some(body.clone())).await
         };
-        let (real, typo) = (format!("tenant:acme{nth}"), format!("tenant:Acme{nth}"));
-        client.granted(&real, json!({"load": {"spend": 1}})).await;
-        change(&real).await.warns(&[]);
-        change(&typo).await.warns(&[&format!(
-            "{typo} had no usage, so this change created it from the template tenants"
-        )]);
+        let name = format!("tenant:new{nth}");
+        change(&name).await.warns(&[]);
+        client.get(&format!("/v1/resources/{name}")).await.is(200);
     }
     client.define("tenant:new", json!({"limits": cap(500_000_000)})).await.warns(&[]);
-}
-
-#[tokio::test]
-async fn a_cap_that_looks_like_whole_currency_warns_when_it_is_set() {
-    let node = with_tenants(InProcessNode::start().await).await;
-    let client = &node.client;
-    let warning = ["500 means 0.0005. For 500.00, write 500000000."];
-    client.define("own", json!({"limits": cap(500)})).await.warns(&warning);
-    client.define("teams", json!({"match": "team:*", "limits": cap(500)})).await.warns(&warning);
-    for path in ["/v1/resources/own", "/v1/templates/tenants"] {
-        let quota = |n: u64| json!({"limits": {"spend_per_month": {"quota": n}}});
-        client.patch(path, quota(100_000)).await.warns(&[]);
-        client.patch(path, quota(500)).await.warns(&warning);
-        client.patch(path, json!({"queue": {"max_waiting": 5}})).await.warns(&[]);
-    }
-    // Prepaid credit has its amount in the burst.
-    let credit = json!({"kind": "rate", "algorithm": "token_bucket", "quota": 1, "window_ms": 86_400_000, "burst": 5_000_000, "cost": "spend"});
-    client.define("credit", json!({"limits": {"spend_per_day": credit}})).await.warns(&[]);
 }
 
 #[tokio::test]

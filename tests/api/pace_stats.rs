@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ratequeue_api::client::{self, EventsRequest, StreamMessage};
-use ratequeue_api::event::EventType;
+use ratequeue_api::client::{self, EventMessage, EventsRequest};
+use ratequeue_api::event::EventKind;
 use ratequeue_limiter::caps::OPEN_QUOTA;
 use serde_json::{Value, json};
 
@@ -123,8 +123,9 @@ async fn a_paced_event_reports_each_change() {
     put_resource(&node.client, "r", 90_000, true).await;
     let timeout = Duration::from_secs(10);
     let reader = client::Client::new(&node.url(), None, timeout).unwrap();
-    let mut events = reader.events_of_kinds(&EventsRequest::default(), &[EventType::Paced]);
-    assert!(matches!(events.next_detail().await.unwrap(), StreamMessage::Ready(_)));
+    let mut events =
+        reader.events(&EventsRequest { kinds: vec![EventKind::Paced], ..EventsRequest::default() });
+    assert!(matches!(events.next().await.unwrap(), EventMessage::Ready(_)));
 
     // The first report lowers the pace, and the second changes nothing. The third is above the
     // quota of 90,000, so its event has no pace.
@@ -132,8 +133,8 @@ async fn a_paced_event_reports_each_change() {
         observe(&node.client, "r", 0, limit, limit).await;
     }
     for (pace, cause) in [(Some(30_000), Some("provider_limit")), (None, None)] {
-        let message = tokio::time::timeout(timeout, events.next_detail()).await.unwrap().unwrap();
-        let StreamMessage::Event(event) = message else {
+        let message = tokio::time::timeout(timeout, events.next()).await.unwrap().unwrap();
+        let EventMessage::Event(event) = message else {
             panic!("expected an event, got {message:?}")
         };
         assert_eq!((event.kind.as_str(), event.pace), ("paced", pace));

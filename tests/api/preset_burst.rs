@@ -87,12 +87,12 @@ async fn a_patch_can_still_set_the_burst() {
 }
 
 #[tokio::test]
-async fn turning_the_pace_off_warns_about_a_full_burst() {
+async fn turning_the_pace_off_keeps_a_full_burst_within_its_quota() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.put(PATH, preset_with(&json!({}))).await.is(201);
-    // The pace is turned off once by a patch and once by a put. A burst of 6,000 and a refill of
-    // 6,000 can then admit 12,000 in one minute.
+    // Without the pace, a burst of 6,000 and a refill of 6,000 can admit 12,000 in one minute. A patch
+    // converts such a bucket. A put asks for it, and gets a warning.
     for (burst, warns) in [(6000, true), (100, false)] {
         let plain = preset_with(&json!({"burst": burst, "preset_burst": null}));
         let adaptive = json!({"limits": plain["limits"], "feedback": {"adaptive": true}});
@@ -100,10 +100,9 @@ async fn turning_the_pace_off_warns_about_a_full_burst() {
         let patched = client.patch(PATH, json!({"feedback": null})).await;
         client.put(PATH, adaptive).await.is(200);
         let put = client.put(PATH, plain).await;
-        for response in [patched, put] {
-            let warning = response.is(200).body["warnings"][0].as_str();
-            assert_eq!(warning.map(|text| text.contains("admit 12000")), warns.then_some(true));
-        }
+        let algorithm = if warns { "sliding_window" } else { "token_bucket" };
+        assert_eq!(patched.warns(&[]).body["limits"]["tpm"]["algorithm"], algorithm);
+        put.warns(if warns { &["admit 12000"] } else { &[] });
     }
 }
 

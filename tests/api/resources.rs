@@ -56,6 +56,12 @@ async fn put_creates_then_replaces_and_shows_the_resource() {
     expected["grants"] = json!("committed");
     expected["feedback"] = json!({"max_pause_ms": 60_000, "headroom_percent": 0});
     expected["effective_index"] = json!(created.log_index());
+    let computed = json!({
+        "lanes": {}, "budgets": [], "shadow_budgets": [], "prices": {}, "usage_days": 0,
+        "regional_copies": false, "own": ["limits", "queue", "lease", "feedback", "grants"],
+        "checksum": created.str("checksum"),
+    });
+    expected.as_object_mut().unwrap().extend(computed.as_object().unwrap().clone());
     assert_eq!(created.body, expected);
     assert_eq!(created.header("etag"), Some("\"1\""));
     assert_eq!(created.header("content-type"), Some("application/json"));
@@ -95,7 +101,7 @@ async fn omitted_fields_get_their_defaults() {
     assert_eq!(created.body["placement"], "local");
     assert_eq!(
         created.body["queue"],
-        json!({"max_waiting": 10000, "max_wait_ms": 60000, "claim_ms": 5000})
+        json!({"max_waiting": 10000, "max_wait_ms": 600_000, "claim_ms": 5000})
     );
     assert_eq!(created.body["lease"], json!({"default_ttl_ms": 60000, "max_ttl_ms": 900_000}));
 }
@@ -194,7 +200,7 @@ async fn patch_is_a_json_merge_patch() {
     assert_eq!(limits["new"], json!({"kind": "concurrency", "quota": 7, "cost": "one"}));
     assert_eq!(
         patched.body["queue"],
-        json!({"max_waiting": 5, "max_wait_ms": 60000, "claim_ms": 5000})
+        json!({"max_waiting": 5, "max_wait_ms": 600_000, "claim_ms": 5000})
     );
     assert_eq!(patched.body["lease"], json!({"default_ttl_ms": 60000, "max_ttl_ms": 900_000}));
     assert_eq!(client.get("/v1/resources/r").await.body, patched.body);

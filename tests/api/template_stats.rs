@@ -102,7 +102,7 @@ async fn a_scan_is_reused_until_the_template_changes() {
 
     client.patch("/v1/templates/tenants", json!({"queue": {"max_waiting": 7}})).await.is(200);
     assert_eq!(client.get(STATS).await.u64("paused_count"), 1);
-    client.delete("/v1/templates/tenants").await.is(204);
+    client.delete("/v1/templates/tenants?discard_usage=true").await.is(204);
     client.get(STATS).await.problem(404, "template-not-found");
     define_tenants(client, concurrency(1)).await;
     assert_eq!(client.get(STATS).await.u64("scanned"), 0);

@@ -53,7 +53,7 @@ async fn each_matching_name_gets_its_own_limit() {
 }
 
 #[tokio::test]
-async fn a_change_reaches_instances_but_not_overrides() {
+async fn a_change_reaches_instances_but_not_the_own_limits_of_overrides() {
     let node = node_with_users(rate(10, HOUR_MS)).await;
     let client = &node.client;
     // Returns `(quota, used)` of the limit `tpm`.
@@ -71,7 +71,9 @@ async fn a_change_reaches_instances_but_not_overrides() {
     );
 
     let patch = json!({"limits": {"tpm": {"quota": 20}}});
-    assert_eq!(client.patch(USERS, patch.clone()).await.is(200).u64("version"), 2);
+    assert!(
+        client.patch(USERS, patch.clone()).await.is(200).u64("version") > overridden.u64("version")
+    );
     let stale = client.request(Method::PATCH, USERS, &[("If-Match", "\"1\"")], Some(patch)).await;
     stale.problem(412, "version-conflict");
     assert_eq!((limit("user:1").await, limit("user:2").await), ((20, 4), (50, 6)));
@@ -148,8 +150,8 @@ async fn invalid_templates_change_nothing() {
     for pattern in ["user:", "*user", "a*b*", "a**", "a b*", ""] {
         put("new", pattern).await.problem(422, "invalid-resource").assert_detail(&["match"]);
     }
-    let without_match = client.put("/v1/templates/new", json!({"limits": concurrency(1)})).await;
-    without_match.problem(400, "bad-request").assert_detail(&["match"]);
+    let plan = client.put(USERS, json!({"limits": concurrency(1)})).await;
+    plan.problem(409, "template-conflict").assert_detail(&["match"]);
     put("new", "user:*").await.problem(409, "template-conflict").assert_detail(&["match", "users"]);
     put("users", "other:*")
         .await

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratequeue_api::client::{self, EventsRequest, StreamMessage};
+use ratequeue_api::client::{self, EventMessage, EventsRequest};
 use serde_json::{Value, json};
 
 use super::metrics::{sample, samples};
@@ -233,11 +233,11 @@ async fn setting_the_usage_emits_an_event() {
     let admin = client::Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
     let mut events = admin.events(&EventsRequest::default());
     // Skip the `ready` message that opens the stream.
-    events.next_detail().await.unwrap();
+    events.next().await.unwrap();
 
     for lane in [None, Some("default")] {
         admin.set_usage("r", lane, [("month", 12)]).await.unwrap();
-        let StreamMessage::Event(event) = events.next_detail().await.unwrap() else {
+        let EventMessage::Event(event) = events.next().await.unwrap() else {
             panic!("expected an event")
         };
         assert_eq!((event.kind.as_str(), event.lane.as_deref()), ("usage_set", lane));
@@ -252,7 +252,7 @@ async fn setting_the_usage_emits_an_event() {
 async fn an_invalid_usage_names_its_cause_and_changes_nothing() {
     let node = node_with_tenants().await;
     let client = &node.client;
-    client.patch("/v1/resources/r", json!({"lanes": {"free": {"max_waiting": 1}}})).await.is(200);
+    client.patch("/v1/resources/r", json!({"lanes": {"free": {"max": null}}})).await.is(200);
     for (body, cause) in [
         (json!({}), "used"),
         (json!({"used": {}}), "1 to 16 limits"),
@@ -270,31 +270,26 @@ async fn an_invalid_usage_names_its_cause_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn giving_a_lane_its_own_settings_warns_about_lost_inherited_settings() {
+async fn a_lane_inherits_from_shorter_prefixes_field_by_field() {
     let node = node_with_tenants().await;
     let client = &node.client;
-    let patch = async |lanes: Value| {
-        let patched = client.patch("/v1/resources/r", json!({"lanes": lanes})).await;
-        patched.is(200).body["warnings"][0].as_str().unwrap_or_default().to_owned()
-    };
-    // Each warning names the pattern that the lane followed, and the settings that it loses.
-    for (lanes, lost) in [
-        (json!({"acme": {"weight": 3}}), "\"*\": max.month=1000."),
-        (json!({"pro:x": {"max": {"month": 1}}}), "\"pro:*\": weight=4, max_waiting=9."),
-        (json!({"team:*": {"weight": 2}}), "\"*\": max.month=1000."),
-    ] {
-        let warning = patch(lanes).await;
-        assert!(warning.contains(lost), "{warning}");
-    }
-    // `acme` already has its own settings, so it has nothing more to lose.
-    assert_eq!(patch(json!({"acme": {"weight": 5}})).await, "", "unexpected warning");
-    // This lane loses nothing, because it sets the only field that `*` has.
-    assert_eq!(patch(json!({"whole": {"weight": 3, "max": {"month": 9}}})).await, "");
+    client.granted("r", json!({"lane": "acme", "load": 900})).await;
+    let lanes =
+        json!({"acme": {"weight": 3}, "pro:x": {"max": {"month": 1}}, "free": {"max": null}});
+    let lanes = client.patch("/v1/resources/r", json!({"lanes": lanes})).await.body["lanes"].take();
+    assert_eq!(lanes["acme"], json!({"weight": 3, "max": {"month": 1_000}}));
+    assert_eq!(lanes["pro:x"], json!({"weight": 4, "max": {"month": 1}, "max_waiting": 9}));
 
-    // A put warns too, but only the first time.
-    let mut put = monthly();
-    put["lanes"]["new"] = json!({"weight": 2});
-    let replaced = client.put("/v1/resources/r", put.clone()).await;
-    assert!(replaced.body["warnings"][0].as_str().unwrap().starts_with("Lane \"new\""));
-    assert_eq!(client.put("/v1/resources/r", put).await.body.get("warnings"), None);
+    let reserved = json!({"lanes": {"chat": {"reserve": {"month": 2_000}}}});
+    let reserved = client.patch("/v1/resources/r", reserved).await.body;
+    assert_eq!(reserved["lanes"]["chat"]["max"], json!({"month": 2_000}));
+
+    // The lane's ceiling keeps its usage, and goes on following `*`.
+    client.acquire("r", json!({"lane": "acme", "load": 101})).await.is(429);
+    client
+        .patch("/v1/resources/r", json!({"lanes": {"*": {"max": {"month": 1_001}}}}))
+        .await
+        .is(200);
+    client.granted("r", json!({"lane": "acme", "load": 101})).await;
+    client.granted("r", json!({"lane": "free", "load": 2_000})).await;
 }

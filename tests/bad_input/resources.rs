@@ -101,9 +101,8 @@ fn invalid_resources() -> Vec<InvalidCase> {
 }
 
 /// Bodies that are valid in a patch, but not in a put.
-fn incomplete_resources() -> [InvalidCase; 4] {
+fn incomplete_resources() -> [InvalidCase; 3] {
     [
-        (json!({}), &["limits"]),
         (json!({"limits": {"a": {"quota": 5}}}), &["limits.a", "kind"]),
         (json!({"limits": {"a": {"kind": "concurrency"}}}), &["limits.a", "quota"]),
         (json!({"limits": {"a": null}}), &["limits.a"]),
@@ -133,8 +132,9 @@ async fn rejects_resources_with_invalid_types_or_values() {
 
 #[tokio::test]
 async fn rejects_inconsistent_resource_definitions() {
-    let (node, before) = node().await;
+    let (node, _) = node().await;
     let client = &node.client;
+    let defined = client.get("/v1/resources/r").await.body;
     let limits = |count: usize| {
         let limits =
             (0..count).map(|n| (format!("l{n}"), json!({"kind": "concurrency", "quota": 1})));
@@ -179,7 +179,11 @@ async fn rejects_inconsistent_resource_definitions() {
         let new = client.put("/v1/resources/new", body).await;
         assert_eq!(new.problem(422, "invalid-resource").body["resource"], "new");
     }
+    // A put can keep or inherit fields, so these are decided in the log. They change no definition.
+    assert_eq!(client.get("/v1/resources/r").await.body, defined);
+    client.get("/v1/resources/new").await.is(404);
 
+    let before = client.group().await;
     let elsewhere = json!({"placement": "nowhere", "limits": concurrency(1)});
     client
         .put("/v1/resources/new", elsewhere)

@@ -77,7 +77,7 @@ async fn flags_file_keys_and_api_fields_define_the_same_resource() {
 async fn set_merges_prices_and_replaces_lists() {
     let node = node_with_budgets().await;
     let client = &node.client;
-    let line = "resource set llm --price input=3 prices.cache_read=null prices.one=5k budgets=null \
+    let line = "resource set llm --price input=3 prices.output=null prices.one=5k budgets=null \
         shadow_budgets=tenant:{lane},tenant:a=b usage_days=7 queue.fail_fast=false";
     assert_prints(
         client,
@@ -86,12 +86,12 @@ async fn set_merges_prices_and_replaces_lists() {
     )
     .await;
     let llm = get_resource(client, "llm").await;
-    assert_eq!(llm["prices"], json!({"input": 3_000_000, "output": 10_000_000, "one": 5_000}));
+    assert_eq!(llm["prices"], json!({"input": 3_000_000, "cache_read": 1_250_000, "one": 5_000}));
     assert_eq!(llm["shadow_budgets"], json!(["tenant:{lane}", "tenant:a=b"]));
-    assert_eq!((llm.get("budgets"), &llm["usage_days"]), (None, &json!(7)));
+    assert_eq!((&llm["budgets"], &llm["usage_days"]), (&json!([]), &json!(7)));
 
     // `--spend` changes the existing monthly cap, and adds a daily one.
-    let line = "resource set tenant:acme --spend 500/month --spend 20/day";
+    let line = "resource set tenant:acme --create --spend 500/month --spend 20/day";
     assert_prints(client, line, &["10000 (0.01) -> 500000000 (500.00)", "- -> 20000000 (20.00)"])
         .await;
 
@@ -122,47 +122,28 @@ async fn money_in_the_wrong_notation_is_explained() {
             &[cause],
         );
     }
-    // Settings in a file. With exit code 0, the setting is accepted with a warning.
     for (setting, code, cause) in [
-        ("prices: {input: 2.50}", 2, "line 4: resources.r.prices.input: prices are in millionths"),
-        ("prices: {input: 10.00}", 2, "write 10000000 for 10.00"),
-        ("prices: {input: $2}", 2, "2.50 is 2500000"),
-        ("prices: {input: 10}", 0, "10 means 0.00001"),
+        ("prices: {input: 2.50}", 2, "line 4: resources.r.prices.input: a number is whole"),
+        ("prices: {input: 10.00}", 1, "For 10.00, write 10000000"),
+        ("prices: {input: $2}", 2, "such as 2500000"),
+        ("prices: {input: 10}", 1, "10 means 0.00001"),
         ("price: input=1\n    prices: {output: 1M}", 2, "either price or prices"),
         (
             "limits: {spend_per_day: {kind: rate, period: day, cost: spend, quota: 9.5}}",
             2,
-            "write 9500000",
+            "quote it: \"9.5\"",
         ),
         (
             "limits: {spend_per_day: {kind: rate, period: day, cost: spend, quota: 100}}",
-            0,
-            "write 100M",
+            1,
+            "write 100000000",
         ),
         ("budgets: [tenant:{lane}]", 2, "Quote a budget"),
         ("budgets: ['tenant:{team}']", 1, "budgets"),
     ] {
         let file = format!("resources:\n  r:\n    rate: 1/s\n    {setting}\n");
-        assert_stderr(
-            &run_with_stdin(client, &["resource", "apply", "--dry-run", "-"], &file).await,
-            code,
-            &[cause],
-        );
+        assert_stderr(&apply(client, &file).await, code, &[cause]);
     }
-    // `set` and `set-usage` also take millionths.
-    assert_stderr(&cli(client, "resource set llm prices.input=3.00").await, 2, &["write 3000000"]);
-    assert_stderr(
-        &cli(client, "resource set-usage tenant:a spend_per_month=5").await,
-        0,
-        &["write 5M"],
-    );
-    let decimal = cli(client, "resource set-usage tenant:a spend_per_month=12.50").await;
-    assert_stderr(&decimal, 2, &["millionths: write 12500000 for 12.50"]);
-    assert_stderr(
-        &cli(client, "template set tenants spend_per_month.quota=200").await,
-        0,
-        &["write 200M"],
-    );
 }
 
 #[tokio::test]
@@ -209,7 +190,7 @@ resources:
     assert_stderr(
         &run_with_stdin(&node.client, &["resource", "apply", "--dry-run", "-"], file).await,
         1,
-        &["level 5"],
+        &["feature-not-enabled"],
     );
 }
 
@@ -323,7 +304,7 @@ async fn spend_is_rejected_with_a_preset_or_budgets() {
 }
 
 #[tokio::test]
-async fn suspicious_prices_get_a_warning() {
+async fn a_price_of_cached_input_above_that_of_input_gets_a_warning() {
     let node = Node::start().await;
     let client = &node.client;
     // No warning: `cache_read` costs at most as much as `input`, and a resource without a preset
@@ -334,9 +315,9 @@ async fn suspicious_prices_get_a_warning() {
     ] {
         assert_eq!(assert_stderr(&cli(client, line).await, 0, &[]), "");
     }
-    let same = cli(client, "resource set m/same --price input=1.25").await;
-    assert_eq!(assert_stderr(&same, 0, &["m/same had no usage"]).lines().count(), 1);
-    for target in ["resource set m/mini", "template set models"] {
+    let same = cli(client, "resource set m/same --create --price input=1.25").await;
+    assert_eq!(assert_stderr(&same, 0, &[]), "");
+    for target in ["resource set m/mini --create", "template set models"] {
         let lowered = cli(client, &format!("{target} --price input=0.15")).await;
         assert_stderr(
             &lowered,
@@ -344,43 +325,10 @@ async fn suspicious_prices_get_a_warning() {
             &["cache_read (1250000 millionths) is above that of input (150000)"],
         );
     }
-    let typo = ["the price ouput applies only"];
-    assert_stderr(
-        &cli(client, "resource create a --preset openai --price ouput=3").await,
-        0,
-        &typo,
-    );
-    for setting in ["price: ouput=3", "prices: {ouput: 3M}"] {
-        let file = format!("resources:\n  b: {{preset: openai, {setting}}}\n");
-        assert_stderr(&apply(client, &file).await, 0, &typo);
-    }
-    assert_stderr(&cli(client, "template set models --price ouput=3").await, 0, &typo);
-}
-
-/// Prices are per million units, so a tiny price was probably meant for one unit.
-#[tokio::test]
-async fn a_price_for_a_single_unit_gets_a_warning() {
-    let node = Node::start().await;
-    let client = &node.client;
-    let per_token = ["For 0.000003 per unit, write input=3"];
-    for line in [
-        "resource create a --rate 1/s --price input=0.000003",
-        "resource set a --price input=0.000003",
-    ] {
-        assert_stderr(&cli(client, line).await, 0, &per_token);
-    }
-    let file = "resources:\n  b: {rate: 1/s, price: {input: 3e-06, output: 1.5e-05}}\n";
-    assert_stderr(&apply(client, file).await, 0, &per_token);
-    // `one` is the fee per request, and is also given per million.
-    assert_stderr(&cli(client, "resource set a --price one=0.04").await, 0, &["write one=40000"]);
-    assert_eq!(
-        assert_stderr(&cli(client, "resource set a --price input=0.02,one=5").await, 0, &[]),
-        ""
-    );
 }
 
 #[tokio::test]
-async fn a_new_spend_cap_inherits_the_time_zone_and_warns_about_a_duplicate_cap() {
+async fn a_new_spend_cap_inherits_the_time_zone_and_cannot_exceed_another_cap() {
     let node = Node::start().await;
     let client = &node.client;
     let monthly = "{kind: rate, quota: 50M, period: month, cost: spend, time_zone: Europe/Berlin}";
@@ -392,10 +340,10 @@ async fn a_new_spend_cap_inherits_the_time_zone_and_warns_about_a_duplicate_cap(
     assert_eq!(assert_stderr(&cli(client, "resource set org --spend 5/day").await, 0, &[]), "");
     let org = get_resource(client, "org").await;
     assert_eq!(org["limits"]["spend_per_day"]["time_zone"], "Europe/Berlin");
-    // `--spend` adds the limit `spend_per_month`, so the lower cap `monthly` still applies. There
-    // is no warning if the same command raises or removes `monthly`.
+    // `--spend` adds the limit `spend_per_month`, so the lower cap `monthly` would still apply. That
+    // is no error if the same command raises or removes `monthly`.
     let raised = cli(client, "resource set org --spend 500/month").await;
-    assert_stderr(&raised, 0, &["monthly still caps the same spend at 50.00"]);
+    assert_stderr(&raised, 2, &["monthly would still allow only 50.00"]);
     for change in ["monthly.quota=600M", "monthly=null"] {
         let changed = cli(client, &format!("resource set org --spend 600/month {change}")).await;
         assert_eq!(assert_stderr(&changed, 0, &[]), "");
@@ -424,13 +372,13 @@ async fn set_suggests_its_own_syntax_for_a_resource_file_key() {
 }
 
 #[tokio::test]
-async fn budget_flags_of_set_replace_their_own_list() {
+async fn budget_flags_of_set_add_to_their_own_list() {
     let node = node_with_budgets().await;
     let client = &node.client;
     assert_exit(&cli(client, "resource set llm --budget tenant:a --budget tenant:b").await, 0);
     assert_exit(&cli(client, "resource set llm --shadow-budget tenant:c").await, 0);
     let llm = get_resource(client, "llm").await;
-    assert_eq!(llm["budgets"], json!(["tenant:a", "tenant:b"]));
+    assert_eq!(llm["budgets"], json!(["tenant:{lane}", "tenant:a", "tenant:b"]));
     assert_eq!(llm["shadow_budgets"], json!(["tenant:c"]));
     assert_stderr(
         &cli(client, "resource set llm --budget a budgets=b").await,
@@ -439,5 +387,6 @@ async fn budget_flags_of_set_replace_their_own_list() {
     );
 
     assert_exit(&cli(client, "template create m --match m/* --rate 1/s --budget a").await, 0);
-    assert_prints(client, "template set m --budget b", &[r#"budgets: ["a"] -> ["b"]"#]).await;
+    assert_prints(client, "template set m --budget b", &[r#"budgets: ["a"] -> ["a","b"]"#]).await;
+    assert_prints(client, "template set m budgets=c", &[r#"budgets: ["a","b"] -> ["c"]"#]).await;
 }

@@ -1,11 +1,11 @@
-//! `resource copy-usage`, and the warning about overrides without regional copies.
+//! `resource copy-usage`.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_api::{name, path};
 use serde_json::{Value, json};
 
-use super::{assert_exit, assert_stderr, cli, run_with_stdin, text};
+use super::{assert_exit, assert_stderr, cli, text};
 use crate::harness::{Client, InProcessNode, Proxy};
 
 const COPY: &str = "resource copy-usage old:* new:*";
@@ -243,32 +243,4 @@ async fn slow_an_interrupted_copy_is_completed_by_the_next() {
 
     let rest = assert_exit(&cli(client, COPY).await, 0);
     assert_eq!(rest, "new:b: copied from old:b\n  cap: 0 -> 150\n1 copied, 1 unchanged\n");
-}
-
-#[tokio::test]
-async fn a_template_that_gains_copies_names_the_overrides_without_them() {
-    let node = InProcessNode::start().await;
-    let client = &node.client;
-    for (name, has_copies) in [("t:with", true), ("t:without", false), ("u:other", false)] {
-        let body =
-            json!({"limits": monthly(9), "placement": "global", "regional_copies": has_copies});
-        client.put(&url(name, ""), body).await.is(201);
-    }
-    let names_it = |output: std::process::Output| {
-        assert_stderr(&output, 0, &[]).contains("regional resources cannot use them: t:without.")
-    };
-    let create =
-        "template create t --match t:* --calendar 9/day --placement global --regional-copies";
-    assert!(names_it(cli(client, create).await));
-    assert!(!names_it(cli(client, "template set t usage_days=3").await));
-    assert!(!names_it(cli(client, "template set t regional_copies=false").await));
-
-    let mut file = json!({"templates": {"t": {"match": "t:*", "calendar": "9/day", "placement": "global", "regional_copies": true}}});
-    let plan = async |file: &Value| {
-        run_with_stdin(client, &["resource", "apply", "--dry-run", "-"], &file.to_string()).await
-    };
-    assert!(names_it(plan(&file).await));
-    file["resources"] = json!({"t:without": {"limits": monthly(9), "regional_copies": true}});
-    assert!(!names_it(plan(&file).await));
-    assert!(names_it(cli(client, "template set t regional_copies=true").await));
 }

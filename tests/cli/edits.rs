@@ -14,7 +14,7 @@ use crate::harness::{Client, InProcessNode, Node};
 
 /// A working setup. Its regional resources have a global budget for each tenant.
 fn setup() -> Value {
-    let prices = "load=1,input=1,output=1";
+    let prices = "load=1,input=1,output=1,cache_read=1";
     json!({
         "templates": {
             "tenants": {"match": "tenant:*", "spend": "9/month", "placement": "global", "regional_copies": true},
@@ -91,8 +91,10 @@ async fn start() -> Node {
 /// Applies a file after a dry run, asserts that they have the same verdict, and returns both.
 async fn apply(client: &Client, file: &Value) -> [Output; 2] {
     let file = file.to_string();
-    let dry = run_with_stdin(client, &["resource", "apply", "--dry-run", "-"], &file).await;
-    let real = run_with_stdin(client, &["resource", "apply", "-"], &file).await;
+    // A region's report may bring usage between the two runs.
+    let args = ["resource", "apply", "--discard-usage", "-"];
+    let dry = run_with_stdin(client, &[&args[..], &["--dry-run"]].concat(), &file).await;
+    let real = run_with_stdin(client, &args, &file).await;
     let verdict = |output: &Output| {
         let summary = text(&output.stderr).lines().last().map(str::to_owned);
         (output.status.code(), summary.filter(|_| !output.status.success()))
@@ -137,10 +139,10 @@ fn random_command(random: &mut StdRng) -> String {
     let (flag, setting) = (FLAGS.choose(random).unwrap(), SETTINGS.choose(random).unwrap());
     let kind = if pattern.is_some() { "template" } else { "resource" };
     match (random.random_range(0..4), pattern) {
-        (0, None) => format!("resource create {name} --calendar 9k/week {flag}"),
+        (0, None) => format!("resource create {name} --discard-usage --calendar 9k/week {flag}"),
         (0, Some(it)) => format!("template create {name} --match {it} --calendar 9k/week {flag}"),
-        (1, None) => format!("resource delete {name}"),
-        (1, Some(_)) => format!("template delete {name} --force"),
+        (1, None) => format!("resource delete {name} --discard-usage"),
+        (1, Some(_)) => format!("template delete {name} --force --discard-usage"),
         (2, _) => format!("{kind} set {name} {flag}"),
         _ => format!("{kind} set {name} {setting}"),
     }
@@ -203,7 +205,7 @@ async fn a_harmless_edit_prints_no_warning() {
     let node = start().await;
     for command in [
         "resource create tenant:pro1 --spend 50/month",
-        "resource set tenant:other --spend 50/month",
+        "resource set tenant:other --create --spend 50/month",
         "resource set chat --rate 8k/1s --concurrency 9k --price input=2",
         "template set models --budget total",
         "resource set team:acme --concurrency 1",
@@ -212,9 +214,8 @@ async fn a_harmless_edit_prints_no_warning() {
         assert!(failures(&node.client).await.iter().all(Option::is_none), "{command}");
     }
     let deletion = cli(&node.client, "resource delete tenant:acme team:acme model:big").await;
-    let notes =
-        assert_stderr(&deletion, 0, &["override of tenant:acme", "model:big had no override"]);
-    assert_eq!(notes.lines().count(), 2, "{notes}");
+    let notes = assert_stderr(&deletion, 0, &["override of tenant:acme"]);
+    assert_eq!(notes.lines().count(), 1, "{notes}");
     assert!(failures(&node.client).await.iter().all(Option::is_none));
 }
 
@@ -247,35 +248,28 @@ async fn a_failed_budget_skips_only_the_definitions_that_depend_on_it() {
 }
 
 #[tokio::test]
-async fn an_override_inherits_regional_copies_only_if_it_is_new_and_omits_the_setting() {
+async fn an_override_has_the_regional_copies_of_its_template_unless_it_says_otherwise() {
     let node = start().await;
     let client = &node.client;
     client.post("/v1/resources/tenant:instance/resume", json!({})).await.is(200);
     for (lane, definition, has_copies) in [
         ("new", json!({"spend": "50/month"}), true),
         ("instance", json!({"spend": "50/month"}), true),
-        ("rolling", json!({"rate": "9/1s"}), false),
         ("stored", json!({"spend": "50/month", "regional_copies": false}), false),
-        ("stored", json!({"spend": "60/month"}), false),
+        ("stored", json!({"spend": "60/month"}), true),
     ] {
         let file = json!({"resources": {format!("tenant:{lane}"): definition}});
         for output in apply(client, &file).await {
-            assert_eq!(
-                assert_exit(&output, 0).contains("regional_copies: true"),
-                has_copies,
-                "{output:?}"
-            );
-            assert_eq!(
-                text(&output.stderr).contains("not have regional_copies"),
-                !has_copies,
-                "{output:?}"
-            );
+            let warnings = assert_stderr(&output, 0, &[]);
+            assert_eq!(warnings.contains("not have regional_copies"), !has_copies, "{output:?}");
         }
         assert!(assert_exit(&apply(client, &file).await[1], 0).contains("unchanged"), "{lane}");
         client.acquire("chat", json!({"lane": lane})).await.is(if has_copies { 200 } else { 404 });
     }
-    let changed = cli(client, "resource set tenant:stored --spend 70/month").await;
-    assert_stderr(&changed, 0, &["not have regional_copies"]);
+    // A sliding window cannot have copies.
+    for output in apply(client, &json!({"resources": {"tenant:rolling": {"rate": "9/1s"}}})).await {
+        assert_stderr(&output, 1, &["regional_copies"]);
+    }
 }
 
 #[tokio::test]

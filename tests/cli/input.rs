@@ -74,7 +74,7 @@ async fn an_invalid_resource_file_is_reported_with_its_cause_and_line() {
 }
 
 #[tokio::test]
-async fn applying_a_directory_warns_about_the_entries_that_it_skips() {
+async fn applying_a_directory_skips_hidden_entries_and_other_file_types() {
     let (node, dir) = (Node::start().await, TestDir::new());
     // Mimic a mounted Kubernetes ConfigMap, whose files are symlinks into `..data`.
     for directory in ["..data", "sub"] {
@@ -91,56 +91,122 @@ async fn applying_a_directory_warns_about_the_entries_that_it_skips() {
     dir.file("none.yml", "resources: {}");
 
     let output = apply(&node.client, dir.path(), &[]).await;
-    let warnings = assert_stderr(
-        &output,
-        0,
-        &[
-            "notes.txt: it is not a",
-            "sub: it is a directory",
-            "none.yml: defines no",
-            ".local.toml: it is hidden",
-        ],
-    );
-    assert_eq!(warnings.lines().count(), 4, "{warnings}");
+    let warnings = assert_stderr(&output, 0, &["notes.txt: it is not a", "none.yml: defines no"]);
+    assert_eq!(warnings.lines().count(), 2, "{warnings}");
     assert!(["a: created", "b: created"].iter().all(|line| text(&output.stdout).contains(line)));
 }
 
 #[tokio::test]
-async fn applying_a_directory_skips_unrelated_yaml_but_rejects_an_invalid_resource_file() {
+async fn applying_a_directory_skips_the_files_of_other_tools_and_no_others() {
     let (node, dir) = (Node::start().await, TestDir::new());
     dir.file("a.toml", TOML_FILE);
-    // Files of other tools, such as Kubernetes and Helm. They are skipped in a directory, but are
-    // an error if they are named directly.
-    for foreign_yaml in [
-        "configMapGenerator:\n- name: limits\n  files: [a.toml]\n",
-        "kind: Kustomization\nresources:\n- job.yaml\n",
-        "kind: Job\n---\nkind: ConfigMap\n",
-        "apiVersion: v2\nname: chart\n",
-        "image: app\nresources:\n  limits: {cpu: 1}\n  requests: {cpu: 1}\n",
-        "{{- if .Values.enabled }}\nkind: Job\n{{- end }}\n",
-        "Bucket: !Ref Name\n",
-        "- name: play\n  hosts: all\n",
-        "# nothing\n",
+    // These files are skipped in a directory, but are an error if they are named directly.
+    for (name, foreign) in [
+        ("other.yaml", "configMapGenerator:\n- name: limits\n  files: [a.toml]\n"),
+        ("other.yaml", "kind: Kustomization\nresources:\n- job.yaml\n"),
+        ("other.yaml", "kind: Job\n---\nkind: ConfigMap\n"),
+        ("other.yaml", "apiVersion: v2\nname: chart\n"),
+        ("other.yaml", "{{- if .Values.enabled }}\nkind: Job\n{{- end }}\n"),
+        ("other.yaml", "AWSTemplateFormatVersion: '2010-09-09'\nBucket: !Ref Name\n"),
+        ("other.yaml", "- name: play\n  hosts: all\n"),
+        ("values-eu.yaml", "image: app\nresources:\n  limits: {cpu: 1}\n  requests: {cpu: 1}\n"),
+        ("package.json", r#"{"name": "app"}"#),
+        ("pyproject.toml", "[project]\nname = 'app'\n"),
     ] {
-        let file = dir.file("other.yaml", foreign_yaml);
+        let file = dir.file(name, foreign);
         let output = apply(&node.client, dir.path(), &[]).await;
-        assert_stderr(&output, 0, &["skipped", "other.yaml: it is not a resource file"]);
-        assert!(text(&output.stdout).starts_with("a: "), "{foreign_yaml}");
-        assert_stderr(&apply(&node.client, &file, &[]).await, 2, &["other.yaml"]);
+        assert_eq!(assert_stderr(&output, 0, &[]), "");
+        assert!(text(&output.stdout).starts_with("a: "), "{foreign}");
+        assert_stderr(&apply(&node.client, &file, &[]).await, 2, &[name]);
     }
-    // These files look like resource files, so their errors must not be skipped.
+    // These files may be resource files, so their errors must not be skipped.
     for invalid in [
         "resources:\n  b:\n    limts: {}\n",
         "resources:\n  b: {limits: {\n",
         "resources:\n- name: b\n  limits: {}\n",
         "templates:\n  b: {match: 1}\n",
         "limits: {}\n",
+        "template:\n  b: {match: 'b:*', spend: 1/month}\n",
+        "tenants: {match: 'b:*', spend: 1/month}\n",
+        "kind: rate\nquota: 5\n",
+        "apiVersion: v1\ntemplate:\n  b: {match: 'b:*'}\n",
+        "Resources: !Ref Name\n",
+        "# nothing\n",
         "- name: b\n  limits: 1\n",
         "- name: b\n  limits: {\n",
         "kind: Job\n---\nresources:\n  b: {limits: {}}\n",
     ] {
         dir.file("other.yaml", invalid);
         assert_stderr(&apply(&node.client, dir.path(), &[]).await, 2, &["other.yaml"]);
+    }
+}
+
+#[tokio::test]
+async fn a_file_in_a_subdirectory_is_an_error_unless_it_is_applied_too() {
+    let (node, dir) = (Node::start().await, TestDir::new());
+    dir.file("a.toml", TOML_FILE);
+    for directory in ["eu/west", "chart", ".git"] {
+        fs::create_dir_all(dir.path().join(directory)).unwrap();
+    }
+    dir.file("chart/Chart.yaml", "name: chart\n");
+    dir.file("chart/README.md", "");
+    dir.file(".git/a.toml", TOML_FILE);
+    std::os::unix::fs::symlink("..", dir.path().join("eu/loop")).unwrap();
+    let nested = dir.file("eu/west/b.json", &JSON_FILE.replace("\"a\"", "\"b\""));
+
+    for flags in [&[][..], &["--check"]] {
+        let output = apply(&node.client, dir.path(), flags).await;
+        assert_stderr(&output, 2, &["eu/west/b.json", "subdirectory"]);
+    }
+    node.client.get("/v1/resources/a").await.is(404);
+    for argument in [nested.parent().unwrap(), &nested] {
+        let output = apply(&node.client, dir.path(), &[argument.to_str().unwrap()]).await;
+        assert_eq!(assert_stderr(&output, 0, &[]), "");
+    }
+    node.client.get("/v1/resources/b").await.is(200);
+}
+
+#[tokio::test]
+async fn a_key_that_would_not_take_effect_is_an_error() {
+    let node = Node::start().await;
+    let apply = async |keys: &str| {
+        let file =
+            format!("x-base: &base {{queue: {{max_wait: 5m}}}}\nresources:\n  z: {{{keys}}}");
+        run_with_stdin(&node.client, &["resource", "apply", "-"], &file).await
+    };
+    let day = "{kind: rate, quota: 5, period: day, cost: one}";
+    let cap = "{kind: rate, quota: 500M, period: month, cost: spend}";
+    let window = "{kind: rate, quota: 5, window: 1s, cost: one}";
+    for (keys, expected) in [
+        ("<<: *base, rate: 5/s, max_wait: 2s".to_owned(), "z.max_wait: queue.max_wait_ms replaces"),
+        ("rate: 5/s, fail_fast: false, queue: {fail_fast: true}".into(), "z.fail_fast: queue"),
+        ("rate: 5/s, adaptive: true, feedback: {adaptive: false}".into(), "z.adaptive: feedback"),
+        (format!("spend: 20/month, limits: {{spend_per_month: {cap}}}"), "z.spend: limits.spend_"),
+        (format!("calendar: 9/day, limits: {{per_day: {day}}}"), "z.calendar: limits.per_day"),
+        (format!("rate: 5/1m, limits: {{rate: {window}}}"), "z.rate: limits.rate"),
+        (format!("rate: 5/s, burst: 9, limits: {{rate: {window}}}"), "z.burst: limits.rate"),
+        (format!("preset: openai, rpm: 9, limits: {{rpm: {window}}}"), "z.rpm: limits.rpm"),
+        (format!("time_zone: Asia/Tokyo, limits: {{d: {day}}}"), "time_zone has no effect"),
+        (format!("time_zone: Asia/Tokyo, spend: 1/day, limits: {{d: {day}}}"), "d.time_zone: set"),
+        ("rate: 5/s, concurrency: null".into(), "under `limits`"),
+        ("rate: [10/1s, 100/1m]".into(), "under `limits`"),
+    ] {
+        assert_stderr(&apply(&keys).await, 2, &[expected]);
+    }
+    node.client.get("/v1/resources/z").await.is(404);
+
+    // A field may repeat a key, or replace what a preset has chosen.
+    for keys in [
+        "<<: *base, rate: 5/s, max_wait: 300s".to_owned(),
+        format!("rate: 5/s, limits: {{rate: {window}}}"),
+        format!("<<: *base, preset: openai, tpm: 9k, limits: {{rpm: {window}}}"),
+    ] {
+        assert_exit(&apply(&keys).await, 0);
+    }
+    // The limit `d` is explicitly in UTC, and then it is stored that way.
+    for day in [day.replace('}', ", time_zone: UTC}"), day.to_owned()] {
+        let keys = format!("time_zone: Asia/Tokyo, spend: 1/day, limits: {{d: {day}}}");
+        assert_exit(&apply(&keys).await, 0);
     }
 }
 
@@ -400,17 +466,24 @@ async fn a_resource_file_accepts_the_flags_of_resource_create_as_keys() {
 }
 
 #[tokio::test]
-async fn a_dot_that_looks_like_a_thousands_separator_is_a_decimal_point_and_gets_a_warning() {
+async fn a_dot_that_looks_like_a_thousands_separator_is_an_error_unless_the_value_is_stored() {
     let (node, dir) = (Node::start().await, TestDir::new());
-    let warning = "resources.a.limits.tpm.quota: 900.000 means 900. Write 900 or 900000";
-    assert_exit(&apply(&node.client, &dir.file("a.toml", TOML_FILE), &[]).await, 0);
-    for (name, file) in [("a.toml", TOML_FILE), ("a.yaml", YAML_FILE), ("a.json", JSON_FILE)] {
-        for (quota, flags) in [("900.000", &[][..]), ("900.000", &["--dry-run"]), ("900.0", &[])] {
-            let path = dir.file(name, &file.replace("900", quota));
-            let output = apply(&node.client, &path, flags).await;
-            assert_eq!(assert_exit(&output, 0), "a: unchanged\n");
-            assert_eq!(text(&output.stderr).contains(warning), quota == "900.000", "{name}");
-        }
+    let error = "a: limits.tpm.quota: 900.000 is ambiguous. Write 900 or 900000";
+    let formats = [("a.toml", TOML_FILE), ("a.yaml", YAML_FILE), ("a.json", JSON_FILE)];
+    let apply_quota = async |name, file: &str, quota| {
+        apply(&node.client, &dir.file(name, &file.replace("900", quota)), &[]).await
+    };
+    for (name, file) in formats {
+        assert_stderr(&apply_quota(name, file, "900.000").await, 2, &[name, error]);
+        assert_exit(&apply_quota(name, file, "900.0").await, 0);
+        assert_eq!(assert_exit(&apply_quota(name, file, "900.000").await, 0), "a: unchanged\n");
+        assert_exit(&apply_quota(name, file, "901").await, 0);
+    }
+    let keys =
+        "resources:\n  b: {preset: openai, tpm: 900, rate: 1/s, burst: 900, price: {input: 900}}";
+    assert_stderr(&apply_quota("b.yaml", keys, "90.000").await, 2, &["90.000 is ambiguous"]);
+    for quota in ["90", "90.000"] {
+        assert_exit(&apply_quota("b.yaml", keys, quota).await, 0);
     }
 }
 

@@ -50,13 +50,17 @@ async fn a_change_that_misses_its_limit_gets_advice() {
         ("--rate 1/1s rate.quota=2", 2, "more than once"),
         ("quota=7", 2, "rate.quota"),
         ("placement=global", 1, "new name"),
-        ("--concurrency 3", 0, "set slots.quota"),
+        ("--concurrency 3", 2, "slots would still allow only 1. Set slots.quota=3"),
+        ("--concurrency 1", 0, ""),
+        ("--concurrency 3", 2, "slots=null"),
+        ("--concurrency 3 slots=null", 0, ""),
+        ("--max-wait 1m", 0, ""),
         ("--rate 2/1m", 0, "queue.max_wait=65s"),
         ("rate.window=1h rate.cost=load", 0, "queue.max_wait=3900s"),
         ("--rate 2/1h", 0, "rate.cost=load"),
         ("--fail-fast", 2, "queue.fail_fast=true"),
         ("--usage-days 5", 2, "usage_days=N"),
-        ("prices.input=3", 0, "--price"),
+        ("prices.input=3", 1, "write 3000000"),
     ] {
         assert_stderr(
             &cli(&node.client, &format!("resource set r {arguments}")).await,
@@ -73,7 +77,7 @@ async fn region_is_an_alias_of_placement() {
     let listed = assert_exit(&cli(&node.client, "resource list --region global").await, 0);
     assert!(listed.contains("far") && !listed.contains("slots"), "{listed}");
     let unknown = cli(&node.client, "resource list --region mars").await;
-    assert_stderr(&unknown, 0, &["there is no placement mars", "global, local"]);
+    assert_stderr(&unknown, 1, &["there is no placement mars", "global, local"]);
 }
 
 #[tokio::test]

@@ -2,8 +2,8 @@
 
 use std::process::{Output, Stdio};
 
+use ratequeue_api::Load;
 use ratequeue_api::client::{self, Report};
-use ratequeue_api::{AcquireRequest, Load};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
@@ -102,7 +102,7 @@ async fn set_changes_only_the_given_settings() {
     assert_eq!(after["feedback"]["max_pause_ms"], 30_000);
     assert_eq!(after["feedback"]["headroom_percent"], before["feedback"]["headroom_percent"]);
     // `null` has restored the default.
-    assert_eq!(after["queue"]["max_wait_ms"], 60_000);
+    assert_eq!(after["queue"]["max_wait_ms"], 600_000);
     assert_eq!(Vec::from_iter(after["limits"].as_object().unwrap().keys()), ["slots", "tpm"]);
 
     for (settings, code, expected) in [
@@ -131,12 +131,8 @@ async fn shows_the_warnings_of_the_server() {
         0,
         &["warning: ", "rpm"],
     );
-    // The misspelled load lacks the dimension `input`, which `itpm` counts.
-    assert_stderr(
-        &cli(&node, "acquire d --load inptu=5 -- true").await,
-        0,
-        &["warning: ", "input"],
-    );
+    // The misspelled load lacks the dimension `input`, which `itpm` counts, so it is rejected.
+    assert_stderr(&cli(&node, "acquire d --load inptu=5 -- true").await, 65, &["inptu", "input"]);
 }
 
 #[tokio::test]
@@ -177,7 +173,7 @@ async fn a_report_of_the_rust_client_shows_in_stats_top_and_tail() {
     }
 
     let client = client::Client::new(&node.url(), None, poll_interval * 50).unwrap();
-    let held = client.hold("r", &AcquireRequest::default(), "a", |_| ()).await.unwrap();
+    let held = client.request("r").key("a").hold().await.unwrap();
     let remaining = async || node.client.stats("r").await["limits"]["tpm"]["remaining"].take();
     held.report(&Report::default().used(Load::One(100))).await.unwrap();
     assert_eq!(remaining().await, 900);

@@ -47,7 +47,7 @@ async fn resource_apply_creates_and_updates_resources_from_a_file() {
     let plain = client.get("/v1/resources/plain").await;
     assert_eq!(
         plain.is(200).body["queue"],
-        json!({"max_waiting": 5, "max_wait_ms": 60000, "claim_ms": 5000})
+        json!({"max_waiting": 5, "max_wait_ms": 600_000, "claim_ms": 5000})
     );
 
     let index = client.applied_index().await;

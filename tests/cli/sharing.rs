@@ -74,7 +74,7 @@ async fn a_file_defines_lanes_calendar_limits_and_templates() {
         &["rpd rate fixed_window 1000 day@Europe/Berlin", "month@UTC", "resets rpd in "],
     );
     // The columns are LANE, WEIGHT, MAX, RESERVE, MAX WAITING, HELD and WAITING.
-    assert_contains(&get, &["chat 4 - tpm=20000 - 0 0\n", "* 1 tpm=45000 - 100 - -\n"]);
+    assert_contains(&get, &["chat 4 tpm=45000 tpm=20000 100 0 0\n", "* 1 tpm=45000 - 100 - -\n"]);
     assert_contains(&cli(client, "stats shared").await, &["shared: rpd resets in "]);
 
     let changed = FILE.replace("weight: 4, ", "").replace("quota: 2}", "quota: 3}");
@@ -94,11 +94,11 @@ async fn applying_list_output_changes_nothing_and_keeps_instances_on_their_templ
     let resources = cli(client, "resource list --json").await;
     let output = run_with_stdin(client, &["resource", "apply", "-"], &resources).await;
     assert_stderr(&output, 0, &["skipped listed instances of templates: 1"]);
-    assert_eq!(text(&output.stdout), "shared: unchanged\n");
+    assert_eq!(text(&output.stdout), "template users: unchanged\nshared: unchanged\n");
 
     // Defining an instance explicitly makes it an override, even with the same limits.
     let same_limits = json!({"resources": {"user:1": {"limits": concurrency(2)}}}).to_string();
-    assert_eq!(apply(client, &same_limits).await, "user:1: changed\n  template: \"users\" -> -\n");
+    assert_eq!(apply(client, &same_limits).await, "user:1: changed\n  now own: limits\n");
     assert_eq!(client.get("/v1/resources/user:1").await.body.get("template"), None);
 }
 
@@ -149,7 +149,7 @@ async fn a_dry_run_checks_the_feature_level() {
     let node = PinnedNode::start(3).await;
     let client = &node.client;
     let output = run_with_stdin(client, &["resource", "apply", "-", "--dry-run"], FILE).await;
-    assert_stderr(&output, 1, &["feature level", "2 of 2"]);
+    assert_stderr(&output, 1, &["feature-not-enabled", "2 of 2"]);
 }
 
 #[tokio::test]
@@ -161,7 +161,10 @@ async fn create_and_set_take_lanes_and_calendar_limits() {
         .await;
     let resource = client.get("/v1/resources/r").await.body;
     assert_eq!(resource["limits"]["per_day"]["time_zone"], "Asia/Tokyo");
-    assert_eq!(resource["lanes"]["a.b=c"], json!({"weight": 4, "reserve": {"rate": 20}}));
+    assert_eq!(
+        resource["lanes"]["a.b=c"],
+        json!({"weight": 4, "max": {"rate": 50}, "reserve": {"rate": 20}})
+    );
 
     let set =
         cli(client, "resource set r lanes.a.b=c.weight=2 lanes.*=null lanes.n.max.rate=9").await;
@@ -227,8 +230,8 @@ async fn templates_are_created_changed_listed_and_deleted() {
     }
 
     // Setting a name that the template matches creates an override. Other names are not found.
-    let set = cli(client, "resource set user:new concurrency.quota=7").await;
-    assert_contains(&set, &["user:new: changed", "quota: 2 -> 7", "template: \"users\" -> -"]);
+    let set = cli(client, "resource set user:new --create concurrency.quota=7").await;
+    assert_contains(&set, &["user:new: changed", "quota: 2 -> 7"]);
     assert_fails(client, "resource set other concurrency.quota=7", 1, &["not found"]).await;
 
     let url = node.url();
@@ -374,9 +377,11 @@ async fn lane_prefixes_work_in_flags_settings_and_files() {
     );
     // The last three columns are QUOTA, USED and REMAINING.
     assert_contains(&cli(client, "stats r").await, &["r pro:b max.rate 2 2 0\n"]);
-    // A lane with its own settings no longer has those of its prefix, which causes a warning.
-    let weighted = run_cli(client, &["resource", "set", "r", "lanes.pro:a.weight=3"]).await;
-    assert_stderr(&weighted, 0, &["loses", "max.rate=2"]);
+    // A lane with its own settings keeps the others of its prefix.
+    assert_contains(
+        &cli(client, "resource set r lanes.pro:a.weight=3").await,
+        &["pro:a.max.rate: - -> 2"],
+    );
 }
 
 #[tokio::test]

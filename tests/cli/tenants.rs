@@ -54,12 +54,12 @@ async fn mistaken_names_and_amounts_get_one_piece_of_advice() {
         ("resource set tenants --spend 200/month", 1, "the template for tenant:*"),
         ("resource get tenants", 1, "the template for tenant:*"),
         ("resource pause tenants", 1, "`ratequeue template`"),
-        ("resource pause tenant:Acme", 0, "tenant:Acme had no usage"),
+        ("resource pause tenant:Acme", 1, "tenant:Acme does not exist"),
     ] {
         assert_stderr(&cli(client, line).await, code, &[advice]);
     }
     let in_millionths = cli(client, "template set tenants spend_per_month.quota=500").await;
-    assert_eq!(assert_stderr(&in_millionths, 0, &[]).matches("500 means").count(), 1);
+    assert_eq!(assert_stderr(&in_millionths, 1, &[]).matches("500 means").count(), 1);
     let in_currency = cli(client, "template set tenants --spend 0.05/month").await;
     assert!(!assert_stderr(&in_currency, 0, &[]).contains("millionths"));
 }
@@ -75,11 +75,11 @@ async fn delete_says_whether_it_kept_the_spend_and_override_only_always_keeps_it
     let run = async |line: &str| assert_exit(&cli(client, line).await, 0);
     run("resource create own --spend 100/month").await;
     for name in ["tenant:acme", "own"] {
-        run(&format!("resource set-usage {name} spend_per_month=90M")).await;
+        run(&format!("resource set-usage {name} --create spend_per_month=90M")).await;
     }
 
     let kept = ["removed the override of tenant:acme", "spend_per_month=90.00"];
-    // In the first round, the override and the template have the same version.
+
     for changes in 0..2 {
         run("resource set tenant:acme --spend 500/month").await;
         if changes == 1 {
@@ -97,8 +97,8 @@ async fn delete_says_whether_it_kept_the_spend_and_override_only_always_keeps_it
     run("resource set tenant:acme --spend 500/month").await;
     assert_stderr(&cli(client, "resource delete tenant:acme").await, 0, &kept);
     let again = cli(client, "resource delete tenant:acme").await;
-    assert_stderr(&again, 0, &["usage was reset from spend_per_month=90.00"]);
-    assert_eq!(assert_exit(&again, 0), "tenant:acme: deleted\n");
+    assert_stderr(&again, 1, &["spend_per_month=90.00", "--discard-usage"]);
+    assert_eq!(run("resource delete tenant:acme --discard-usage").await, "tenant:acme: deleted\n");
     assert_eq!(spend("tenant:acme").await, 0);
     assert_stderr(
         &cli(client, "resource delete own").await,
@@ -119,20 +119,20 @@ async fn a_check_fails_for_a_change_or_for_an_override_that_no_file_defines() {
         run_with_stdin(client, &["resource", "apply", flag, "-"], &file).await
     };
     assert_stderr(&apply("--check", 100).await, 1, &["would change: 1", "defines: 0"]);
+    assert_exit(&apply("--discard-usage", 100).await, 0);
     // None of these departs from the file: the last is an override of another template.
     for line in [
-        "resource set tenant:big --spend 900/month",
-        "resource pause tenant:instance",
+        "resource pause tenant:instance --create",
         "resource create unrelated --rate 1/s",
         "template create pro --match tenant:pro:* --spend 5/month",
-        "resource set tenant:pro:x --spend 6/month",
+        "resource set tenant:pro:x --create --spend 6/month",
     ] {
         assert_exit(&cli(client, line).await, 0);
     }
     assert_eq!(assert_stderr(&apply("--check", 100).await, 0, &[]), "");
     assert_stderr(&apply("--check", 200).await, 1, &["would change: 1"]);
 
-    assert_exit(&cli(client, "resource set tenant:acme --spend 90000/month").await, 0);
+    assert_exit(&cli(client, "resource set tenant:acme --create --spend 90000/month").await, 0);
     let named = "template tenants has overrides that no file defines: tenant:acme\n";
     assert_stderr(&apply("--dry-run", 100).await, 0, &[named]);
     assert_stderr(&apply("--check", 100).await, 1, &[named, "would change: 0", "defines: 1"]);
@@ -141,11 +141,11 @@ async fn a_check_fails_for_a_change_or_for_an_override_that_no_file_defines() {
 }
 
 #[tokio::test]
-async fn delete_says_so_if_its_key_cannot_tell_what_was_lost() {
+async fn a_key_deletes_a_resource_that_it_cannot_read() {
     let node = InProcessNode::with_keys().await;
     node.client.create("r", concurrency(1)).await;
     let scopes = json!([{"action": "resources", "resources": ["r"]}]);
     let key = node.client.post("/v1/keys", json!({"name": "writer", "scopes": scopes})).await;
     let line = format!("resource delete r --api-key {}", key.str("key"));
-    assert_stderr(&cli(&node.client, &line).await, 0, &["r could not be read"]);
+    assert_eq!(assert_exit(&cli(&node.client, &line).await, 0), "r: deleted\n");
 }

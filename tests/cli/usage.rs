@@ -15,12 +15,8 @@ async fn usage(client: &Client, flags: &str) -> String {
 async fn usage_is_filtered_summed_and_exported() {
     let node = Node::start().await;
     let client = &node.client;
-    assert_stderr(
-        &cli(client, "usage").await,
-        0,
-        &["no usage found", "usage_days", "tenant, use --lane"],
-    );
-    for resource in ["a --price input=2.50,output=10", "b"] {
+    assert_stderr(&cli(client, "usage").await, 0, &["no usage found", "tenant, use --lane"]);
+    for resource in ["a --price input=2.50,output=10,cache_read=2.50", "b"] {
         let create = format!("resource create {resource} --load-rate 1M/h --usage-days 2");
         assert_exit(&cli(client, &create).await, 0);
     }
@@ -79,10 +75,13 @@ async fn usage_reads_every_page() {
 }
 
 #[tokio::test]
-async fn a_priced_resource_without_usage_days_has_totals_with_estimated_spend() {
+async fn a_priced_resource_without_daily_rows_has_totals_with_estimated_spend() {
     let node = Node::start().await;
     let client = &node.client;
-    assert_exit(&cli(client, "resource create r --rate 1M/h --price load=1000000").await, 0);
+    assert_exit(
+        &cli(client, "resource create r --rate 1M/h --price load=1000000 --usage-days 0").await,
+        0,
+    );
     // Each unit costs 1.00. The second lease reports no usage, so its load of 5 is the estimate.
     for report in [json!({"used": 2}), json!({})] {
         let lease = client.granted("r", json!({"lane": "0042", "load": 5})).await;
@@ -96,12 +95,39 @@ async fn a_priced_resource_without_usage_days_has_totals_with_estimated_spend() 
     let csv = cli(client, "usage --from 2020-01-01 --by lane --csv").await;
     assert!(assert_exit(&csv, 0).ends_with("\n0042,2,1,7,7.000000,5.000000\n"));
     assert_stderr(&csv, 0, &["the lane 0042 as a number"]);
-    // Without `usage_days`, the resource has no daily rows to list.
-    assert_stderr(
-        &cli(client, "usage --from 2020-01-01").await,
-        0,
-        &["warning", "only monthly rows"],
-    );
+}
+
+#[tokio::test]
+async fn a_report_with_a_gap_prints_what_it_has_and_fails() {
+    let node = Node::start().await;
+    let client = &node.client;
+    for (name, days, load) in [("daily", 35, 2), ("monthly", 0, 7)] {
+        let limits = json!({"slots": {"kind": "concurrency", "quota": 100}});
+        let prices = json!({"load": 1_000_000_000_000_u64});
+        client.define(name, json!({"limits": limits, "prices": prices, "usage_days": days})).await;
+        let lease = client.granted(name, json!({"load": load})).await;
+        client.release_with(&lease, json!({"used": load})).await.is(200);
+    }
+
+    for format in ["--by resource,day", "--csv", "--json"] {
+        let failed = cli(client, &format!("usage {format}")).await;
+        let expected = ["is incomplete", "only monthly rows", "use --by lane.", "--allow-partial"];
+        assert!(!assert_stderr(&failed, 1, &expected).contains("warning"));
+        assert!(assert_exit(&failed, 1).contains("daily"));
+
+        let allowed = cli(client, &format!("usage {format} --allow-partial")).await;
+        assert_stderr(&allowed, 0, &["warning", "only monthly rows"]);
+        assert_eq!(allowed.stdout, failed.stdout);
+    }
+    // The monthly rows cannot serve a part of a month.
+    let partial = cli(client, "usage --from 2020-01-15 --by day").await;
+    assert_stderr(&partial, 1, &["use --by lane --from 2020-01."]);
+
+    // The gap touches neither the monthly rows, nor other resources, nor other days.
+    assert!(usage(client, "--by lane --csv").await.contains("default,2,0,9,9.000000"));
+    for flags in ["--prefix daily", "--to 2020-01-31"] {
+        assert_eq!(assert_stderr(&cli(client, &format!("usage --json {flags}")).await, 0, &[]), "");
+    }
 }
 
 #[tokio::test]
@@ -117,20 +143,17 @@ async fn warns_about_a_dot_as_thousands_separator_and_about_deleting_budget_usag
     assert!(
         create("pro --match t:pro:* --spend 0.125/day --spend 1.50/month").await.stderr.is_empty()
     );
-    // `all` already has this pattern. The error warns about the effect of deleting it.
+    // `all` already has this pattern.
     assert_stderr(
         &create("new --match t:* --spend 9/month").await,
         1,
-        &["resets the usage and pauses"],
+        &["belongs to the template all"],
     );
     for tenant in ["t:globex", "t:pro:acme"] {
-        assert_exit(&cli(client, &format!("resource pause {tenant}")).await, 0);
+        assert_exit(&cli(client, &format!("resource pause {tenant} --create")).await, 0);
     }
     // Deleting `pro` resets nothing, because its instance moves to `all`, which then has both.
     assert!(cli(client, "template delete pro").await.stderr.is_empty());
-    assert_stderr(
-        &cli(client, "template delete all").await,
-        0,
-        &["usage and pauses of its instances (2)"],
-    );
+    let lost = ["the pause of t:globex, and that of 1 more name", "--discard-usage"];
+    assert_stderr(&cli(client, "template delete all").await, 1, &lost);
 }

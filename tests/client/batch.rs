@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use futures::{FutureExt, poll};
 use parking_lot::Mutex;
-use ratequeue_api::client::Client;
-use ratequeue_api::{AcquireRequest, ErrorCode, ReleaseRequest};
+use ratequeue_api::client::{Client, Report};
+use ratequeue_api::{AcquireRequest, ErrorCode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -26,9 +26,11 @@ async fn start_client(slots: u64) -> (Client, Proxy, InProcessNode) {
 #[tokio::test]
 async fn concurrent_requests_are_batched() {
     let (client, proxy, node) = start_client(100).await;
-    let request = AcquireRequest { ttl_ms: Some(600_000), ..AcquireRequest::default() };
+    let mut request = AcquireRequest::default();
+    request.ttl_ms = Some(600_000);
     let keys: Vec<_> = (0..300).map(|_| Client::new_key()).collect();
-    let acquires = keys.iter().map(|key| client.acquire("r", &request, key, |_| ()));
+    let acquires =
+        keys.iter().map(|key| client.request("r").options(request.clone()).key(key).acquire());
     let (held, rejected): (Vec<_>, Vec<_>) =
         join_all(acquires).await.into_iter().partition(Result::is_ok);
 
@@ -40,8 +42,8 @@ async fn concurrent_requests_are_batched() {
     // A batch holds at most 256 items, so the 300 acquires need two HTTP requests.
     assert_eq!(proxy.calls(), 2);
 
-    let release_request = ReleaseRequest::default();
-    for released in join_all(held.iter().map(|id| client.release(id, &release_request))).await {
+    let report = Report::default();
+    for released in join_all(held.iter().map(|id| client.release_with(id, &report))).await {
         released.unwrap();
     }
     // The 100 releases need only one more.
@@ -51,10 +53,9 @@ async fn concurrent_requests_are_batched() {
 #[tokio::test]
 async fn a_batch_is_sent_even_if_its_first_request_is_dropped() {
     let (client, proxy, _node) = start_client(3).await;
-    let request = AcquireRequest::default();
-    let mut first = client.acquire("r", &request, "first", |_| ()).boxed();
-    let mut second = client.acquire("r", &request, "second", |_| ()).boxed();
-    let mut third = client.acquire("r", &request, "third", |_| ()).boxed();
+    let mut first = client.request("r").key("first").acquire().boxed();
+    let mut second = client.request("r").key("second").acquire().boxed();
+    let mut third = client.request("r").key("third").acquire().boxed();
     for acquire in [&mut first, &mut second, &mut third] {
         assert!(poll!(acquire).is_pending());
     }
@@ -88,8 +89,7 @@ async fn a_dropped_request_is_not_retried_while_its_batch_is_in_flight() {
     });
 
     let client = Client::new(&url, None, Duration::from_secs(30)).unwrap();
-    let request = AcquireRequest::default();
-    let both = join_all(["a", "b"].map(|key| client.acquire("r", &request, key, |_| ())));
+    let both = join_all(["a", "b"].map(|key| client.request("r").key(key).acquire()));
     let batch_arrived =
         eventually("the batch arrives", || async { (!log.lock().is_empty()).then_some(()) });
     // Drop both acquires as soon as their batch has arrived.

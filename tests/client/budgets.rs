@@ -5,7 +5,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use ratequeue_api::client::{Client, LeaseRequest, Outcome, Report};
 use ratequeue_api::daily::UsageFilter;
-use ratequeue_api::{ErrorCode, Load, ResourceDetail, ResourceUpdate};
+use ratequeue_api::resource::QueuePatch;
+use ratequeue_api::{ErrorCode, Load, ResourcePatch};
 use serde_json::json;
 
 use crate::harness::{InProcessNode, concurrency, rate};
@@ -61,7 +62,7 @@ async fn batches_carry_budgets_spend_and_billed_usage() {
     // Each of the two leases is billed 200 * 2.50 + 800 * 1.25 + 100 * 10 = 2,500.
     let report = Report::default().billed([("input", 200), ("cache_read", 800), ("output", 100)]);
     held[0].report(&report.clone().used(Load::Map([("input".into(), 1)].into()))).await.unwrap();
-    for released in join_all(held.into_iter().map(|held| held.release_detailed(&report))).await {
+    for released in join_all(held.into_iter().map(|held| held.release_with(&report))).await {
         assert_eq!(released.unwrap().spend, Some(2_500));
     }
     assert_eq!(client.usage("tenant:acme", None).await.unwrap().limits["cap"].used, 5_000);
@@ -93,7 +94,7 @@ async fn a_waiter_learns_which_budget_ran_out() {
 async fn invalid_billed_usage_does_not_prevent_the_release() {
     let (_node, client) = start(1).await;
     let held = request(&client, "acme").hold().await.unwrap();
-    let released = held.release_detailed(&Report::default().billed([("Not a name", 1)])).await;
+    let released = held.release_with(&Report::default().billed([("Not a name", 1)])).await;
     // The release falls back to the price of the load.
     assert_eq!(released.unwrap().spend, Some(7_500));
 }
@@ -102,9 +103,11 @@ async fn invalid_billed_usage_does_not_prevent_the_release() {
 async fn fail_fast_rejects_a_request_without_queueing_it() {
     let (node, client) = start(1).await;
     node.client.create("r", rate(1, HOUR_MS)).await;
-    let mut update = ResourceUpdate::default();
-    update.fail_fast = Some(Some(true));
-    assert!(client.patch_resource::<ResourceDetail>("r", &update).await.unwrap().fail_fast);
+    let mut update = ResourcePatch::default();
+    let mut queue = QueuePatch::default();
+    queue.fail_fast = Some(Some(true));
+    update.queue = Some(Some(queue));
+    assert!(client.patch_resource("r", &update).await.unwrap().queue.fail_fast);
     client.request("r").hold().await.unwrap().release_with(&Report::default()).await.unwrap();
 
     let mut acquisition = client.request("r").wait(WAIT).start();

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ratequeue_api::ErrorCode;
 use ratequeue_api::client::{Client, Report};
-use ratequeue_api::{AcquireRequest, ErrorCode};
 use serde_json::json;
 
 use crate::harness::{InProcessNode, Start, TestDir, concurrency, eventually, run};
@@ -19,11 +19,11 @@ async fn rereads_the_key_file_after_a_rotation_and_keeps_its_lease() {
     let file = dir.file("key", &format!("{}\n", key.str("key")));
     let client = Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
     let client = client.with_api_key_file(&file).unwrap();
-    let held = client.hold("r", &AcquireRequest::default(), "a", |_| ()).await.unwrap();
+    let held = client.request("r").key("a").hold().await.unwrap();
 
     let path = format!("/v1/keys/{}/rotate", key.id());
     let rotated = node.client.post(&path, json!({"overlap_ms": 0})).await;
-    let error = client.lease(&held.lease().id).await.unwrap_err();
+    let error = client.lease(&held.detail().id).await.unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::Unauthenticated));
 
     fs::write(&file, rotated.str("key")).unwrap();
@@ -57,7 +57,7 @@ async fn a_waiter_keeps_its_position_when_its_secret_expires() {
     };
     let (held, queued) =
         tokio::join!(client.request("r").wait(Duration::from_secs(30)).hold(), rotation);
-    assert_eq!(queued["id"], held.unwrap().lease().id);
+    assert_eq!(queued["id"], held.unwrap().detail().id);
 }
 
 /// Creates a CA and a node certificate in the subdirectory `name`, and returns its path.

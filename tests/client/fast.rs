@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ratequeue_api::client::{Client, Held, Report};
-use ratequeue_api::{AcquireRequest, LeaseDetail, Load, ReleaseRequest};
+use ratequeue_api::{AcquireRequest, Load};
 use serde_json::json;
 
 use crate::harness::{InProcessNode, eventually, large_limits};
 
 /// Holds a lease of `r` with a load of 10.
 async fn hold(client: &Client) -> Held {
-    let request = AcquireRequest { load: Load::One(10), ..AcquireRequest::default() };
-    client.hold("r", &request, &Client::new_key(), |_| ()).await.unwrap()
+    let mut request = AcquireRequest::default();
+    request.load = Load::One(10);
+    client.request("r").options(request).hold().await.unwrap()
 }
 
 #[tokio::test]
@@ -29,9 +30,9 @@ async fn flush_waits_for_background_releases() {
     // An awaited release returns the server's result, also for a fast lease.
     let released = eventually("a grant is fast", || async {
         let held = hold(&client).await;
-        let id = held.lease().id.clone();
+        let id = held.detail().id.clone();
         let released = held.release_unused().await.unwrap();
-        client.lease_as::<LeaseDetail>(&id).await.unwrap().fast.then_some(released)
+        client.lease(&id).await.unwrap().fast.then_some(released)
     })
     .await;
     assert_eq!(released.refunded["units"], 10);
@@ -49,9 +50,9 @@ async fn flush_waits_for_background_releases() {
     // A background release that fails causes a warning. Deleting the resource makes it fail.
     node.client.post("/v1/resources/r/resume", json!({})).await.is(200);
     let held = hold(&client).await;
-    client.extend(&held.lease().id, &Default::default()).await.unwrap();
+    client.extend(&held.detail().id, &Default::default()).await.unwrap();
     node.client.delete("/v1/resources/r").await.is(204);
-    assert!(client.release(&held.lease().id, &ReleaseRequest::default()).await.is_err());
+    assert!(client.release_with(&held.detail().id, &Report::default()).await.is_err());
     held.release_in_background(Report::default());
     client.flush().await;
     assert!(warnings.lock()[0].starts_with("a background release failed"));

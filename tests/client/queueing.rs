@@ -9,8 +9,8 @@ use crate::harness::{
     Client, Cut, Node, Proxy, concurrency, eventually, ratequeue_command, sleep_until,
 };
 use parking_lot::Mutex;
-use ratequeue_api::client;
-use ratequeue_api::{AcquireRequest, LeaseState, ReleaseRequest};
+use ratequeue_api::client::Report;
+use ratequeue_api::{AcquireRequest, LeaseState, client};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -80,7 +80,9 @@ fn short_timeout_client(url: &str) -> client::Client {
 
 /// A request that waits for up to `wait_ms`, in long polls of up to `hold_ms`.
 fn waiting_request(wait_ms: u64, hold_ms: u64) -> AcquireRequest {
-    AcquireRequest { wait_ms, hold_ms, ..AcquireRequest::default() }
+    let mut request = AcquireRequest::default();
+    (request.wait_ms, request.hold_ms) = (wait_ms, hold_ms);
+    request
 }
 
 #[tokio::test]
@@ -119,7 +121,7 @@ async fn assert_long_poll_is_retried(cut: Cut) {
 
     let (client, key) = (short_timeout_client(&proxy.url()), client::Client::new_key());
     let waiting = tokio::spawn(async move {
-        client.acquire("r", &waiting_request(60_000, 3_000), &key, |_| {}).await
+        client.request("r").options(waiting_request(60_000, 3_000)).key(&key).acquire().await
     });
     sleep_until(start + Duration::from_secs(5)).await;
     assert_eq!(node.client.stats("r").await["queue_depth"], 1, "{cut:?}");
@@ -142,7 +144,7 @@ async fn a_waiter_survives_an_outage_longer_than_the_retry_timeout() {
 
     let (client, key) = (short_timeout_client(&proxy.url()), client::Client::new_key());
     let waiting = tokio::spawn(async move {
-        client.acquire("r", &waiting_request(60_000, 1_000), &key, |_| {}).await
+        client.request("r").options(waiting_request(60_000, 1_000)).key(&key).acquire().await
     });
     wait_until_queued(&node.client).await;
     node.kill().await;
@@ -166,7 +168,10 @@ async fn a_request_that_is_not_queued_fails_after_the_retry_timeout() {
         let start = Instant::now();
         let key = client::Client::new_key();
         short_timeout_client(&url)
-            .acquire("r", &waiting_request(60_000, 30_000), &key, |_| {})
+            .request("r")
+            .options(waiting_request(60_000, 30_000))
+            .key(&key)
+            .acquire()
             .await
             .unwrap_err();
         assert!(start.elapsed() >= Duration::from_millis(200), "{url}: the client must retry");
@@ -267,7 +272,7 @@ async fn dropping_an_acquire_cancels_the_wait() {
     let (node, _) = node_with_held_slot().await;
     let (client, key) = (short_timeout_client(&node.url()), client::Client::new_key());
     let waiting = tokio::spawn(async move {
-        client.acquire("r", &waiting_request(60_000, 30_000), &key, |_| {}).await
+        client.request("r").options(waiting_request(60_000, 30_000)).key(&key).acquire().await
     });
     wait_until_queued(&node.client).await;
 
@@ -336,7 +341,10 @@ async fn a_client_without_long_polls_pauses_between_polls() {
     let before = node.client.applied_index().await;
     let key = client::Client::new_key();
     short_timeout_client(&node.url())
-        .acquire("r", &waiting_request(2_000, 0), &key, |_| {})
+        .request("r")
+        .options(waiting_request(2_000, 0))
+        .key(&key)
+        .acquire()
         .await
         .unwrap_err();
     // The number of log entries shows that the client polled repeatedly, but not in a busy loop.
@@ -354,11 +362,12 @@ async fn the_ttl_counts_from_when_the_request_was_sent() {
     proxy.delay_answers(Duration::from_secs(1));
 
     let ttl = Duration::from_secs(2);
-    let request = AcquireRequest { ttl_ms: Some(2_000), ..AcquireRequest::default() };
+    let mut request = AcquireRequest::default();
+    request.ttl_ms = Some(2_000);
     let (client, key) =
         (client_with_timeout(&proxy.url(), Duration::from_secs(10)), client::Client::new_key());
     let sent_at = Instant::now();
-    let mut held = client.hold("r", &request, &key, |_| {}).await.unwrap();
+    let mut held = client.request("r").options(request).key(&key).hold().await.unwrap();
     assert!(!held.is_lost() && sent_at.elapsed() > Duration::from_millis(900));
     proxy.mute(true);
     // Block the runtime so that no task runs, as in a process that gets no CPU time.
@@ -375,8 +384,10 @@ async fn the_ttl_counts_from_when_the_request_was_sent() {
 async fn a_lease_granted_late_in_a_long_poll_is_not_considered_lost() {
     let (node, holder) = node_with_held_slot().await;
     let (client, key) = (short_timeout_client(&node.url()), client::Client::new_key());
-    let request = AcquireRequest { ttl_ms: Some(1_000), ..waiting_request(60_000, 30_000) };
-    let waiting = tokio::spawn(async move { client.hold("r", &request, &key, |_| {}).await });
+    let mut request = waiting_request(60_000, 30_000);
+    request.ttl_ms = Some(1_000);
+    let waiting =
+        tokio::spawn(async move { client.request("r").options(request).key(&key).hold().await });
     wait_until_queued(&node.client).await;
     tokio::time::sleep(Duration::from_millis(2_500)).await;
     node.client.release(&holder).await.is(200);
@@ -385,8 +396,8 @@ async fn a_lease_granted_late_in_a_long_poll_is_not_considered_lost() {
     let held = waiting.await.unwrap().unwrap();
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     assert!(!held.is_lost());
-    assert_eq!(node.client.lease(&held.lease().id).await.str("state"), "held");
-    held.release(&ReleaseRequest::default()).await.unwrap();
+    assert_eq!(node.client.lease(&held.detail().id).await.str("state"), "held");
+    held.release_with(&Report::default()).await.unwrap();
 }
 
 /// Runs `script` under `ratequeue acquire`, and releases its lease once the script has created the

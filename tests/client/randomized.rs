@@ -8,8 +8,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use ratequeue_api::ReleaseRequest;
-use ratequeue_api::client::{Client, ClientError};
+use ratequeue_api::client::{Client, ClientError, Report};
 use serde_json::{Value, json};
 
 use super::rules::{Fake, run_acquire};
@@ -109,7 +108,7 @@ async fn check_release(seed: u64) -> bool {
 
     let (fake, urls) = Fake::start(&row);
     let client = Client::new(&urls, None, RETRY_TIMEOUT).unwrap();
-    let result = client.release("g.1", &ReleaseRequest::default()).await;
+    let result = client.release_with("g.1", &Report::default()).await;
     let replies = fake.replies("release");
     let context = format!("seed {seed}: {row} gave {replies:?} and {result:?}");
 

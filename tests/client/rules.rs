@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use ratequeue_api::client::{Client, ClientError};
-use ratequeue_api::{AcquireRequest, ReleaseRequest};
+use ratequeue_api::AcquireRequest;
+use ratequeue_api::client::{Client, ClientError, Report};
 use serde_json::{Map, Value, json};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
@@ -213,12 +213,10 @@ pub async fn run_acquire(
     retry_timeout: Duration,
 ) -> Map<String, Value> {
     let client = Client::new(urls, None, retry_timeout).unwrap();
-    let request = AcquireRequest {
-        wait_ms: row["wait_ms"].as_u64().unwrap_or_default(),
-        ttl_ms: row["ttl_ms"].as_u64(),
-        ..AcquireRequest::default()
-    };
-    let mut acquisition = client.acquisition("r", &request, &Client::new_key());
+    let mut request = AcquireRequest::default();
+    request.wait_ms = row["wait_ms"].as_u64().unwrap_or_default();
+    request.ttl_ms = row["ttl_ms"].as_u64();
+    let mut acquisition = client.request("r").options(request).start();
     let held = match acquisition.hold(|_| {}).await {
         Ok(held) => held,
         Err(error) => {
@@ -246,11 +244,11 @@ pub async fn run_acquire(
     let mut actual = Map::new();
     actual.insert("outcome".to_owned(), json!(if held.is_lost() { "lost" } else { "held" }));
     // The lease may already have ended.
-    let _ = held.release(&ReleaseRequest::default()).await;
+    let _ = held.release_with(&Report::default()).await;
     // `again` adds a second acquire, and `asked_again` lists the nodes that receive it.
     if row["again"] == json!(true) {
         let before = fake.nodes("acquire", false).len();
-        client.hold("r", &AcquireRequest::default(), &Client::new_key(), |_| {}).await.unwrap();
+        client.request("r").hold().await.unwrap();
         actual.insert("asked_again".to_owned(), json!(fake.nodes("acquire", false)[before..]));
     }
     actual

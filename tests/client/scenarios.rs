@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use ratequeue_api::client::{Client, ClientError, Held};
-use ratequeue_api::{AcquireRequest, ErrorCode, ReleaseRequest, Secret};
+use ratequeue_api::client::{Client, ClientError, Held, Report};
+use ratequeue_api::{AcquireRequest, ErrorCode, Load, Secret};
 use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
@@ -182,7 +182,7 @@ fn outcome_of(error: &ClientError) -> Value {
 /// Acquires a lease and holds it for the call's `hold_ms`, which is unrelated to long polls.
 /// Returns the result that the application sees, and the lease if it was granted.
 async fn acquire(client: &Client, call: &Value) -> (Value, Option<Held>) {
-    let mut request = client.request(as_str(&call["resource"])).options(request_of(call).into());
+    let mut request = client.request(as_str(&call["resource"])).options(request_of(call));
     if let Some(key) = call["key"].as_str() {
         request = request.key(key);
     }
@@ -195,7 +195,7 @@ async fn acquire(client: &Client, call: &Value) -> (Value, Option<Held>) {
     let (mut actual, held) = match tokio::time::timeout(cancel_after, holding).await {
         Ok(Ok(held)) => {
             tokio::time::sleep(millis(&call["hold_ms"])).await;
-            let mut actual = json!(held.lease());
+            let mut actual = json!(held.detail());
             actual["outcome"] = json!(if held.is_lost() { "lost" } else { "granted" });
             (actual, Some(held))
         }
@@ -235,9 +235,10 @@ async fn run_scenario(scenario: &Value) -> Vec<String> {
         leases.extend(held.map(|held| (held, &call["used"])));
     }
     for (held, used) in leases.into_iter().rev() {
-        let used = serde_json::from_value(used.clone()).unwrap();
+        let used: Option<Load> = serde_json::from_value(used.clone()).unwrap();
+        let report = used.map_or_else(Report::default, |used| Report::default().used(used));
         // The lease may already have ended.
-        let _ = held.release(&ReleaseRequest { used }).await;
+        let _ = held.release_with(&report).await;
     }
 
     let mut expect = json!({"outcome": "granted", "positions": [], "within_ms": 30_000});

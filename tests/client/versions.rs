@@ -8,13 +8,10 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use ratequeue_api::client::{
-    Client, ClientError, EventMessage, EventsRequest, Report, StreamMessage,
-};
-use ratequeue_api::event::EventKind;
+use ratequeue_api::client::{Client, ClientError, EventMessage, EventsRequest, Report};
 use ratequeue_api::feedback::Observation;
 use ratequeue_api::key::CreateKeyRequest;
-use ratequeue_api::{AcquireRequest, ErrorCode, LeaseState, Load, Resource};
+use ratequeue_api::{ErrorCode, LeaseState, Load, Resource};
 use serde_json::{Value, json};
 
 use super::fake::{Log, problem, serve};
@@ -54,7 +51,7 @@ async fn ignores_unknown_fields_and_enum_values_in_resources() {
     let resource = client_receiving(future_resource()).resource("r").await.unwrap().unwrap();
     assert_eq!((resource.queue.max_waiting, resource.lease.default_ttl_ms), (7, 8));
     assert_eq!(resource.limits["a"].quota, 5);
-    assert!(!resource.limits.contains_key("b"), "a limit of an unknown kind cannot be represented");
+    assert_eq!(resource.limits["b"].kind, "new");
 
     let page = json!({"items": vec![future_resource(); 3], "next_cursor": null});
     assert_eq!(client_receiving(page).resources(3, None).await.unwrap().items, vec![resource; 3]);
@@ -89,7 +86,7 @@ async fn an_unknown_scope_does_not_lose_the_secret_of_a_new_key() {
 }
 
 #[tokio::test]
-async fn skips_events_of_unknown_kinds() {
+async fn returns_events_of_unknown_kinds_and_skips_other_unknown_messages() {
     let event = |kind: &str| {
         let data = json!({"kind": kind, "group": "g", "log_index": 1, "ordinal": 1, "at_ms": 1});
         format!("event: {kind}\ndata: {data}\n\n")
@@ -99,19 +96,19 @@ async fn skips_events_of_unknown_kinds() {
         event("new"),
         event("granted")
     )));
-    // `next` skips both unknown events. `next_detail` returns the one that has the fields of an
-    // event.
-    let next = client.events(&EventsRequest::default()).next().await.unwrap();
-    assert!(matches!(next, EventMessage::Event(event) if event.kind == EventKind::Granted));
-    let next = client.events(&EventsRequest::default()).next_detail().await.unwrap();
-    assert!(matches!(next, StreamMessage::Event(event) if event.kind == "new"));
+    // The first message lacks the fields of an event, so it is skipped.
+    let mut events = client.events(&EventsRequest::default());
+    for kind in ["new", "granted"] {
+        let next = events.next().await.unwrap();
+        assert!(matches!(next, EventMessage::Event(event) if event.kind == kind));
+    }
 }
 
 #[tokio::test]
 async fn does_not_send_default_settings() {
     let (url, log) = serve(|_| (200, future_resource()));
     let limits = json!({"a": {"kind": "concurrency", "quota": 1}});
-    let expected = json!({"limits": limits, "queue": {"max_waiting": 3}, "lease": {}});
+    let expected = json!({"limits": limits, "queue": {"max_waiting": 3}});
     let resource: Resource = serde_json::from_value(expected.clone()).unwrap();
     client(&url).put_resource("r", &resource).await.unwrap();
     assert_eq!(json!(log.lock()[0].body), expected);
@@ -126,10 +123,9 @@ async fn sends_single_requests_when_there_is_no_batch_route() {
                     if request.path.ends_with(":batch") { missing.clone() } else { (200, held()) }
                 },
             );
-        let (client, request) = (client(&url), AcquireRequest::default());
+        let client = client(&url);
         for keys in [["a", "b"], ["c", "d"]] {
-            for lease in join_all(keys.map(|key| client.acquire("r", &request, key, |_| ()))).await
-            {
+            for lease in join_all(keys.map(|key| client.request("r").key(key).acquire())).await {
                 assert_eq!(lease.unwrap().state, LeaseState::Held);
             }
         }
@@ -258,7 +254,7 @@ async fn reports_each_warning_once() {
     let client = client_receiving(lease)
         .with_warning_handler(move |text| handler_warnings.lock().push(text.to_owned()));
     for key in ["a", "b"] {
-        client.acquire("r", &AcquireRequest::default(), key, |_| ()).await.unwrap();
+        client.request("r").key(key).acquire().await.unwrap();
     }
     assert_eq!(*warnings.lock(), ["first", "second"]);
 }
@@ -294,7 +290,7 @@ async fn releases_a_deferred_grant_when_it_may_not_wait() {
         let deferred = json!({"id": "g.1", "resource": "r", "state": "waiting", "deferred": true});
         if request.path.ends_with("/acquire") { (202, deferred) } else { (200, released()) }
     });
-    let result = client(&url).acquire("r", &AcquireRequest::default(), "a", |_| ()).await;
+    let result = client(&url).request("r").key("a").acquire().await;
     assert_eq!(result.unwrap_err().code(), Some(ErrorCode::LimitExceeded));
     let paths: Vec<String> = log.lock().iter().map(|request| request.path.clone()).collect();
     assert_eq!(paths, ["/v1/resources/r/acquire", "/v1/leases/g.1/release"]);

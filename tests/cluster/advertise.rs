@@ -121,8 +121,7 @@ async fn a_cluster_over_ipv6_survives_the_loss_of_its_leader() {
     assert!(status.contains(REGION), "{status}");
 
     cluster.node_mut(leader).kill().await;
-    let request = serde_json::from_value(json!({})).unwrap();
-    let granted = cluster.client().acquire("r", &request, "over-ipv6", |_| {}).await;
+    let granted = cluster.client().request("r").key("over-ipv6").acquire().await;
     assert!(granted.is_ok(), "{granted:?}");
     cluster.node_mut(leader).start().await;
     cluster.assert_converged(&[1, 2, 3]).await;

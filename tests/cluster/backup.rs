@@ -175,7 +175,7 @@ async fn a_destroyed_cluster_is_restored_from_its_backup() {
         let resource = json!({"placement": placement, "limits": limits});
         admin.put(&format!("/v1/resources/{name}"), resource).await.is(201);
     }
-    admin.create("busy", concurrency(4)).await;
+    admin.create_in("busy", EU, concurrency(4)).await;
     let (in_backup, before) = (acquire_leases(&admin).await, limits(&admin).await);
 
     let (running, mut workers) = start_workers(&admin);

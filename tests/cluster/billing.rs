@@ -156,8 +156,7 @@ async fn budgets_are_regional_and_usage_spans_all_regions() {
 
     // `r` is now in the US, so it cannot find a budget that is placed in the EU.
     node.define("b:eu", json!({"limits": cap(9, "spend"), "placement": EU})).await;
-    let billed =
-        json!({"budgets": ["b:{lane}"], "prices": {"one": 5_000_000, "load": 0, "input": 1}});
+    let billed = json!({"budgets": ["b:{lane}"], "prices": {"one": 5_000_000, "load": 0, "input": "0.000001"}});
     node.patch("/v1/resources/r", billed).await.warns(&[US]);
     node.define("b:us", json!({"limits": cap(9, "spend"), "placement": US})).await;
     node.acquire("r", json!({"lane": "eu"}))
@@ -186,7 +185,12 @@ async fn budgets_are_regional_and_usage_spans_all_regions() {
     assert_failure(
         &run(&["usage", "--url", &node.url()], &[]).await,
         1,
-        &["the list is incomplete", US],
+        &["the report is incomplete", US],
+    );
+    let allowed = run(&["usage", "--allow-partial", "--url", &node.url()], &[]).await;
+    assert!(
+        allowed.status.success() && String::from_utf8_lossy(&allowed.stderr).contains(US),
+        "{allowed:?}"
     );
 }
 
@@ -201,12 +205,12 @@ async fn billing_settings_need_level_5_but_releases_and_usage_reads_do_not() {
     let key = cluster.start_with_keys().await;
     let node = cluster.at(1).with_key(&key);
     let team = node.scoped("resources", &["r", "far"]).await;
-    team.create("r", concurrency(1)).await;
+    team.create_in("r", EU, concurrency(1)).await;
     team.define("far", json!({"limits": concurrency(1), "placement": US})).await;
     let settings = [
         ("budgets", json!(["b"])),
         ("shadow_budgets", json!(["b"])),
-        ("prices", json!({"one": 1})),
+        ("prices", json!({"one": 1_000_000})),
         ("usage_days", json!(1)),
         ("queue", json!({"fail_fast": true})),
     ]

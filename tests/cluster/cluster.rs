@@ -269,7 +269,7 @@ impl Cluster {
         let urls = self.urls(self.members.keys().copied());
         let client = client::Client::new(&urls, None, CLIENT_TIMEOUT).unwrap();
         match &self.ca {
-            Some(ca) => client.trusting(ca).unwrap(),
+            Some(ca) => client.with_ca(ca).unwrap(),
             None => client,
         }
     }

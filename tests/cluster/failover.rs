@@ -83,8 +83,9 @@ async fn timed_leader_crashes_lose_no_lease_and_exceed_no_limit() {
 
 /// Acquires a lease that outlasts the test.
 async fn long_lease(client: &Client) -> String {
-    let request = AcquireRequest { ttl_ms: Some(LONG_TTL_MS), ..AcquireRequest::default() };
-    let lease = client.acquire("long", &request, &Client::new_key(), |_| {}).await.unwrap();
+    let mut request = AcquireRequest::default();
+    request.ttl_ms = Some(LONG_TTL_MS);
+    let lease = client.request("long").options(request).acquire().await.unwrap();
     assert_eq!(lease.state, LeaseState::Held);
     lease.id
 }

@@ -106,16 +106,13 @@ async fn every_node_serves_every_request() {
             (cluster.at(serving), cluster.at(serving % 3 + 1), cluster.at((serving + 1) % 3 + 1));
         let name = format!("made-at-{serving}");
         let path = format!("/v1/resources/{name}");
-        assert_routing_headers(
-            &node.create(&name, concurrency(2)).await,
-            &cluster,
-            leader,
-            serving,
-        );
-        assert_eq!(next.get(&path).await.is(200).u64("version"), 1);
+        let created = node.create(&name, concurrency(2)).await;
+        assert_routing_headers(&created, &cluster, leader, serving);
+        let version = created.u64("version");
+        assert_eq!(next.get(&path).await.is(200).u64("version"), version);
         let patched = last.patch(&path, json!({"limits": {"slots": {"quota": 3}}})).await;
         assert_eq!(patched.is(200).body["limits"]["slots"]["quota"], 3);
-        assert_eq!(node.get(&path).await.is(200).u64("version"), 2);
+        assert_eq!(node.get(&path).await.is(200).u64("version"), version + 1);
 
         let granted = node.granted(&name, json!({"ttl_ms": 60_000})).await;
         assert_routing_headers(&granted, &cluster, leader, serving);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use ratequeue_api::detail::SeriesDetail;
+use ratequeue_api::series::StatsSeries;
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -34,7 +34,7 @@ async fn run_for(load: &Load, ms: u64) {
 }
 
 /// Returns the values of a row by the Unix second in which their bucket starts.
-fn points(all: &SeriesDetail, row: &[Option<u32>]) -> BTreeMap<u64, usize> {
+fn points(all: &StatsSeries, row: &[Option<u32>]) -> BTreeMap<u64, usize> {
     let starts = (1..).map(|age| (all.end_ms - age * all.step_ms) / 1_000);
     row.iter().rev().zip(starts).filter_map(|(value, at)| Some((at, (*value)? as usize))).collect()
 }
@@ -42,7 +42,7 @@ fn points(all: &SeriesDetail, row: &[Option<u32>]) -> BTreeMap<u64, usize> {
 /// Compares a node's series with the grants, and returns its recorded seconds.
 async fn assert_agrees(cluster: &Cluster, id: u64, grants: &[Span]) -> Vec<u64> {
     let end_s = grants.iter().map(|span| span.end() + 1).max().unwrap();
-    let read = async |range: &str| -> SeriesDetail {
+    let read = async |range: &str| -> StatsSeries {
         let body = cluster.at(id).get(&format!("/v1/stats?range={range}")).await.body;
         serde_json::from_value(body).unwrap()
     };
@@ -134,7 +134,7 @@ async fn a_suspension_shorter_than_the_election_timeout_leaves_a_gap_instead_of_
     let recorded_from = async |second: u64| {
         eventually("the follower records", || async {
             let body = cluster.at(follower).get("/v1/stats?range=15m").await.body;
-            let all: SeriesDetail = serde_json::from_value(body).unwrap();
+            let all: StatsSeries = serde_json::from_value(body).unwrap();
             let seconds = points(&all, &all.resources.get("work")?.granted);
             seconds.range(second..).next().is_some().then_some(seconds)
         })

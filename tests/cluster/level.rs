@@ -2,9 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success};
+use crate::harness::billing::weekly;
 use crate::harness::{ApiResponse, LEVEL, concurrency, eventually, sleep_until};
 use crate::machine_lock::MachineLock;
 
@@ -199,4 +201,64 @@ async fn an_upgraded_region_can_be_rolled_back_while_another_is_not_upgraded() {
         let is_raised = || async { (levels_at(&cluster, id).await == [LEVEL; 2]).then_some(()) };
         eventually("the levels rise", is_raised).await;
     }
+}
+
+#[tokio::test]
+async fn edits_keep_caps_at_level_9_and_mean_the_same_after_the_rise() {
+    let _machine = MachineLock::shared();
+    let mut cluster = Cluster::configured(3);
+    cluster.node_mut(OLD_NODE).level_max = Some(9);
+    cluster.start().await;
+    cluster.init().await;
+    assert_eq!(level_at(&cluster, 1).await, 9);
+    let client = cluster.at(1).clone();
+    let paths = ["templates/tenants", "resources/tenant:big", "resources/model"];
+    let paths = paths.map(|path| format!("/v1/{path}"));
+    let [tenants, big, model] = &paths;
+    client.define("tenants", json!({"match": "tenant:*", "limits": weekly(1)})).await;
+    client.patch(big, json!({"limits": {"cap": {"quota": 2}}})).await.is(200);
+    client.define("model", json!({"limits": concurrency(8), "budgets": ["tenant:{lane}"]})).await;
+
+    let put = client.put(model, json!({"limits": concurrency(9)})).await;
+    assert_eq!(put.is(200).body["budgets"], json!(["tenant:{lane}"]));
+    for lane in ["acme", "big"] {
+        client.granted("model", json!({"lane": lane})).await;
+    }
+    let slots = json!({"match": "tenant:*", "limits": concurrency(1)});
+    client.put(tenants, slots).await.problem(409, "usage-would-be-lost");
+    client.delete("/v1/resources/tenant:acme").await.problem(409, "usage-would-be-lost");
+    for query in ["", "?dry_run=true"] {
+        let plan = json!({"limits": weekly(5)});
+        client
+            .put(&format!("/v1/templates/pro{query}"), plan)
+            .await
+            .problem(503, "feature-not-enabled");
+        let joined = client.patch(&format!("{model}{query}"), json!({"plan": "tenants"})).await;
+        joined.problem(503, "feature-not-enabled");
+    }
+    let read = async || {
+        let mut definitions = Vec::new();
+        for path in &paths {
+            let response = client.send_with_retry(Method::GET, path, &[], None).await;
+            definitions.push(response.is(200).body.clone());
+        }
+        definitions
+    };
+    let before = read().await;
+
+    cluster.node_mut(OLD_NODE).stop().await;
+    cluster.node_mut(OLD_NODE).level_max = None;
+    cluster.node_mut(OLD_NODE).start().await;
+    eventually("the level rises", async || client.is_at_max_level().await.then_some(())).await;
+    assert_eq!(read().await, before);
+    client.granted("model", json!({"lane": "big"})).await;
+    for lane in ["acme", "big"] {
+        let rejected = client.acquire("model", json!({"lane": lane})).await;
+        assert_eq!(rejected.is(429).str("budget"), format!("tenant:{lane}"));
+    }
+    // The override was stored complete, so it does not follow its template.
+    client.patch(tenants, json!({"usage_days": 7})).await.is(200);
+    assert_eq!(client.get(big).await.is(200).body["usage_days"], 0);
+    client.put("/v1/templates/pro", json!({"limits": weekly(5)})).await.is(201);
+    cluster.assert_converged(&[1, 2, OLD_NODE]).await;
 }

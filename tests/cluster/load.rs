@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rand::RngExt;
-use ratequeue_api::client::Client;
+use ratequeue_api::AcquireRequest;
+use ratequeue_api::client::{Client, Report};
 use ratequeue_api::lease::LeaseState;
-use ratequeue_api::{AcquireRequest, ReleaseRequest};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -169,10 +169,11 @@ async fn run_worker(
     recorder: Arc<Recorder>,
     stop: Arc<AtomicBool>,
 ) {
-    let request = AcquireRequest { wait_ms: WAIT_MS, ..AcquireRequest::default() };
+    let mut request = AcquireRequest::default();
+    request.wait_ms = WAIT_MS;
     while !stop.load(Ordering::SeqCst) {
         let sent = Instant::now();
-        let lease = match client.acquire(&resource, &request, &Client::new_key(), |_| {}).await {
+        let lease = match client.request(&resource).options(request.clone()).acquire().await {
             Ok(lease) if lease.state == LeaseState::Held => lease,
             Ok(lease) => {
                 recorder.record_failure(format!("acquire returned {lease:?}"));
@@ -195,7 +196,7 @@ async fn run_worker(
         let hold = Duration::from_micros(rand::rng().random_range(1_000..5_000));
         tokio::time::sleep(hold).await;
         recorder.record_release();
-        if let Err(error) = client.release(&lease.id, &ReleaseRequest::default()).await {
+        if let Err(error) = client.release_with(&lease.id, &Report::default()).await {
             recorder.record_failure(format!(
                 "release of {}, begun {:?} after its acquire: {error}",
                 lease.id,

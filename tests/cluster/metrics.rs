@@ -88,13 +88,15 @@ async fn busy_nodes_export_exactly_the_documented_metrics() {
     cluster.init().await;
 
     let client = cluster.at(1);
-    client.create("r", rate(1_000, 600_000)).await;
+    client.create_in("r", "eu", rate(1_000, 600_000)).await;
     let batch = json!({"weight": 2, "max": {"tpm": 500}, "reserve": {"tpm": 100}});
     client.patch("/v1/resources/r", json!({"lanes": {"batch": batch}})).await.is(200);
-    let template = json!({"match": "user:*", "limits": rate(1_000, 600_000)});
+    let template = json!({"match": "user:*", "placement": "eu", "limits": rate(1_000, 600_000)});
     client.put("/v1/templates/users", template).await.is(201);
     client.granted("user:1", json!({})).await;
-    client.create_fast("fast", large_limits()).await;
+    let mut fast = large_limits();
+    fast["placement"] = json!("eu");
+    client.create_fast("fast", fast).await;
     client.granted_fast("fast", json!({})).await;
     for used in [5, 15] {
         let lease = client.granted("r", json!({"load": 10, "lane": "batch"})).await;
@@ -102,13 +104,17 @@ async fn busy_nodes_export_exactly_the_documented_metrics() {
         client.post(&release, json!({"used": used})).await.is(200);
     }
 
-    let paced = json!({"limits": rate(1_000, 60_000), "feedback": {"adaptive": true}});
+    let paced =
+        json!({"placement": "eu", "limits": rate(1_000, 60_000), "feedback": {"adaptive": true}});
     client.put("/v1/resources/paced", paced).await.is(201);
     let release = format!("/v1/leases/{}/release", client.granted("paced", json!({})).await.id());
     let observed = json!({"observed": {"tpm": {"remaining": 400, "limit": 500}}});
     client.post(&release, observed).await.is(200);
 
-    let priced = json!({"match": "priced*", "limits": concurrency(1), "budgets": ["user:1"], "prices": {"input": 1}});
+    let priced = json!({
+        "match": "priced*", "placement": "eu", "limits": concurrency(1),
+        "budgets": ["user:1"], "prices": {"input": 1_000},
+    });
     client.define("priced", priced).await;
     let lease = client.granted("priced-1", json!({"load": {"input": 1}})).await;
     client.release(&lease.id()).await.is(200);

@@ -96,8 +96,7 @@ async fn a_cluster_is_restored_from_the_data_directory_of_its_last_node() {
     let retrying = cluster.client();
     let mut missed_grants = Vec::new();
     for name in ["pool", "all"] {
-        let (request, key) = (Default::default(), ratequeue_api::client::Client::new_key());
-        missed_grants.push(retrying.acquire(name, &request, &key, |_| {}).await.unwrap());
+        missed_grants.push(retrying.request(name).acquire().await.unwrap());
     }
     for id in [1, 2] {
         cluster.node_mut(id).kill().await;
@@ -203,7 +202,49 @@ async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
     assert!(stderr(&restored).contains("lacks region ap"), "{restored:?}");
     assert_held(&client, &held).await;
     client.get("/v1/resources/ap").await.is(404);
-    client.get("/v1/usage").await.warns(&["region ap was removed"]);
+    // Each node has submitted the record of the restore, and still reports it once from the log.
+    eventually("the restore is recorded", async || {
+        let mut files = cluster.members.values().map(|it| it.data.join("lost-days.json"));
+        files.all(|file| !file.exists()).then_some(())
+    })
+    .await;
+    cluster.node_mut(1).kill().await;
+    cluster.node_mut(1).start().await;
+    cluster.node(1).ready().await;
+    eventually("the global group serves requests again", async || {
+        client.get("/v1/resources/global").await.is_success().then_some(())
+    })
+    .await;
+    let gaps = ["region ap was removed", "the cluster was restored"];
+    client.get("/v1/usage?from=2020-01-01").await.warns(&gaps);
     create(&client, "ap", "ap", 2).await;
     assert!(hold(&client, "ap").await.u64("fencing_token") > lost.u64("fencing_token"));
+}
+
+#[tokio::test]
+async fn an_offline_backup_needs_a_region_without_resources_too() {
+    let _machine = MachineLock::shared();
+    let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1), ("ap", 1)]);
+    cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
+    cluster.write();
+    cluster.start().await;
+    cluster.init().await;
+    assert_success(&cluster.cli(&["remove-node", "--id", "3", "--shrink"]).await);
+    cluster.assert_converged_in(GLOBAL, &[1, 2]).await;
+    for id in [1, 2, 3] {
+        cluster.node_mut(id).kill().await;
+    }
+
+    // Nothing but its own directory shows whether `us` has usage rows.
+    let to = temp_path(&cluster, "offline.rqb");
+    assert_failure(
+        &back_up_offline(&cluster, &[1], &to, &[]).await,
+        1,
+        &["group us", "--allow-partial"],
+    );
+    let partial = back_up_offline(&cluster, &[1], &to, &["--allow-partial"]).await;
+    assert!(assert_success(&partial).contains("groups eu global (without us)"), "{partial:?}");
+    // The removed region is not missing.
+    let whole = back_up_offline(&cluster, &[1, 2], &to, &[]).await;
+    assert!(assert_success(&whole).contains("groups eu us global,"), "{whole:?}");
 }

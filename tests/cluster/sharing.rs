@@ -5,7 +5,7 @@ use std::fs;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, GLOBAL, assert_success};
+use crate::cluster::{Cluster, GLOBAL, REGION, assert_success};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, rate, run};
 use crate::machine_lock::MachineLock;
 use crate::regions::{EU, US, local_regions};
@@ -31,8 +31,9 @@ async fn acquire_from_pool(client: &Client, key: &str, body: Value) -> ApiRespon
 
 /// Creates a resource with one slot, which is held, and three lanes with waiters of unequal loads.
 /// Each lane has six waiters, and `metadata.n` is a waiter's arrival number, from 0 to 17.
-async fn fill_lanes(client: &Client, resource: &str) {
+async fn fill_lanes(client: &Client, resource: &str, placement: &str) {
     let body = json!({
+        "placement": placement,
         "limits": concurrency(1),
         "lanes": {"a": {"weight": 3}},
         "queue": {"max_wait_ms": LONG_MS},
@@ -73,12 +74,12 @@ async fn lanes_keep_their_order_when_the_leader_is_killed() {
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let client = cluster.at(follower).clone();
     // The resource `calm` gives the reference order, without a failover.
-    fill_lanes(&client, "calm").await;
+    fill_lanes(&client, "calm", REGION).await;
     let expected = next_holders(&client, "calm", 18).await;
     // The lanes take turns, so the order must differ from the arrival order.
     assert!(!expected.is_sorted(), "{expected:?}");
 
-    fill_lanes(&client, "r").await;
+    fill_lanes(&client, "r", REGION).await;
     let mut order = next_holders(&client, "r", 7).await;
     cluster.node_mut(leader).kill().await;
     cluster.leader().await;
@@ -108,9 +109,9 @@ async fn templates_and_pools_work_from_every_region() {
     let in_eu = json!({"placement": EU, "limits": concurrency(1)});
     put(eu, "/v1/resources/user:5", in_eu.clone()).await.problem(409, "placement-conflict");
     put(eu, "/v1/resources/team:1", in_eu).await.is(201);
-    let teams = json!({"match": "team:*", "limits": concurrency(1)});
-    put(us, "/v1/templates/teams", teams.clone()).await.problem(409, "placement-conflict");
-    put(eu, "/v1/templates/teams", teams).await.is(201);
+    let teams = |region| json!({"match": "team:*", "placement": region, "limits": concurrency(1)});
+    put(us, "/v1/templates/teams", teams(US)).await.problem(409, "placement-conflict");
+    put(eu, "/v1/templates/teams", teams(EU)).await.is(201);
     acquire_from_pool(us, "b", json!({"any_of": ["team:1", "user:1"]}))
         .await
         .problem(422, "placement-mismatch");
@@ -163,14 +164,16 @@ async fn a_restore_keeps_lanes_instances_calendar_usage_and_pools() {
         client.granted(&format!("{placement}:1"), json!({"load": 7})).await;
     }
     let monthly = json!({"calls": {"kind": "rate", "quota": 1, "period": "month"}});
-    put(&client, "/v1/resources/monthly", json!({"limits": monthly})).await.is(201);
+    put(&client, "/v1/resources/monthly", json!({"placement": EU, "limits": monthly}))
+        .await
+        .is(201);
     client.granted("monthly", json!({})).await;
-    client.create("slot", concurrency(1)).await;
+    client.create_in("slot", EU, concurrency(1)).await;
     let slot = client.granted("slot", json!({"ttl_ms": LONG_MS})).await;
     // The resource `calm` gives the reference order, without a restore.
-    fill_lanes(&client, "calm").await;
+    fill_lanes(&client, "calm", EU).await;
     let expected = next_holders(&client, "calm", 18).await;
-    fill_lanes(&client, "r").await;
+    fill_lanes(&client, "r", EU).await;
     let mut order = next_holders(&client, "r", 7).await;
     let either = json!({"any_of": ["monthly", "slot"], "wait_ms": 60_000, "hold_ms": 0});
     let waiting = acquire_from_pool(&client, "job", either.clone()).await.is(202).id();

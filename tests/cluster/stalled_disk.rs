@@ -43,7 +43,7 @@ async fn a_written_command_has_an_unknown_outcome_and_an_unwritten_one_has_no_ef
     cluster.start().await;
     cluster.init().await;
     let node = cluster.at(1);
-    node.create("r", concurrency(10)).await;
+    node.create_in("r", "eu", concurrency(10)).await;
 
     // The node retries the first request until it reaches the limit on entries in flight, so the
     // second is never written.

@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
 use ratequeue_api::AcquireRequest;
-use ratequeue_api::client::Client;
-use ratequeue_api::lease::ReleaseRequest;
+use ratequeue_api::client::{Client, Report};
 use ratequeue_link::{CallRefused, Channel, Link, LinkOptions, Service};
 use ratequeue_tls::issue::{Authority, Issued, authority};
 use ratequeue_tls::{Certificates, Clients, Files, PortTls};
@@ -121,9 +120,10 @@ async fn automatic_bootstrap_suggests_ratequeue_ca_if_it_cannot_verify_the_http_
 }
 
 async fn acquire_once(client: &Client) {
-    let request = AcquireRequest { wait_ms: 10_000, ..AcquireRequest::default() };
-    let lease = client.acquire("r", &request, &Client::new_key(), |_| {}).await.unwrap();
-    client.release(&lease.id, &ReleaseRequest::default()).await.unwrap();
+    let mut request = AcquireRequest::default();
+    request.wait_ms = 10_000;
+    let lease = client.request("r").options(request).acquire().await.unwrap();
+    client.release_with(&lease.id, &Report::default()).await.unwrap();
 }
 
 /// Connects to node 1 as node 2 with various invalid certificates. Asserts that each attempt is

@@ -1,5 +1,5 @@
 //! A one-hour jump of the wall clock has no effect: no lease expires early or late, and no window
-//! refills.
+//! refills. A jump to another month resets a budget only until the clock is corrected.
 //!
 //! The node runs under libfaketime, which shifts its wall clock but not its monotonic clock.
 
@@ -7,6 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::harness::billing::stable_day;
 use crate::harness::{ApiResponse, Client, Node, Start, eventually, sleep_until};
 use serde_json::json;
 
@@ -218,5 +219,29 @@ async fn a_restart_after_a_clock_jump_expires_nothing() {
             "{}",
             lease.text
         );
+    }
+}
+
+#[tokio::test]
+async fn monthly_spend_returns_after_a_start_with_a_wrong_clock() {
+    stable_day().await;
+    let mut shifted = ShiftedNode::start().await;
+    let client = shifted.node.client.clone();
+    let cap = json!({"kind": "rate", "quota": 10_000_000, "period": "month", "cost": "spend"});
+    let template = json!({"match": "tenant:*", "limits": {"cap": cap}});
+    client.put("/v1/templates/tenants", template).await.is(201);
+    let is_dated = async || {
+        let usage = client.get("/v1/resources/tenant:acme/usage").await;
+        (usage.body["resets_in_ms"]["cap"].as_u64() > Some(1_000)).then_some(())
+    };
+    client.granted("tenant:acme", json!({"load": {"spend": 10_000_000}})).await;
+    eventually("the month has begun", is_dated).await;
+
+    for (days, used) in [(40, 0), (0, 10_000_000)] {
+        shifted.node.kill().await;
+        write_offset(&shifted.offset_file, days * 24 * HOUR_S);
+        shifted.node.start_again().await;
+        let follows = async || (client.cap_used("tenant:acme").await == used).then_some(());
+        eventually("the budget follows the clock", follows).await;
     }
 }

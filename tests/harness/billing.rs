@@ -15,6 +15,11 @@ pub fn cap(quota: u64, cost: &str) -> Value {
     json!({"cap": {"kind": "rate", "quota": quota, "window_ms": 3_600_000, "cost": cost}})
 }
 
+/// A limit named `cap` on the requests of a week, whose usage an edit must not discard.
+pub fn weekly(quota: u64) -> Value {
+    json!({"cap": {"kind": "rate", "quota": quota, "window_ms": 7 * 86_400_000, "cost": "one"}})
+}
+
 /// Prices of 2.50, 10 and 1.25 per million tokens, in millionths of the currency.
 pub fn prices() -> Value {
     json!({"input": 2_500_000, "output": 10_000_000, "cache_read": 1_250_000})

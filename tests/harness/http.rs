@@ -192,6 +192,11 @@ impl Client {
         response
     }
 
+    /// Like [`Client::create`], for a cluster of several regions.
+    pub async fn create_in(&self, name: &str, placement: &str, limits: Value) -> ApiResponse {
+        self.define(name, json!({"placement": placement, "limits": limits})).await
+    }
+
     pub async fn acquire(&self, resource: &str, body: Value) -> ApiResponse {
         self.post(&format!("/v1/resources/{resource}/acquire"), body).await
     }

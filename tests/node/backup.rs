@@ -103,6 +103,37 @@ async fn dev_starts_from_a_backup_restored_through_a_pipe_without_a_cluster_file
     assert!(lease_after_restore.u64("fencing_token") > lease_after_backup.u64("fencing_token"));
 }
 
+/// Restores a backup of `node` into a new `dev` node.
+async fn restored_from(node: &Node) -> Node {
+    let (file, start) = (node.test_dir().path().join("backup"), Start::dev());
+    assert_exit(&back_up(node, path_str(&file)).await, 0, "");
+    let restore = ["restore", "--from", path_str(&file), "--data", path_str(&start.data)];
+    assert_exit(&run(&restore, &[]).await, 0, "");
+    start.run().await
+}
+
+async fn usage(node: &Node, flags: &[&str]) -> Output {
+    run(&[&["usage", "--url", &node.url()], flags].concat(), &[]).await
+}
+
+#[tokio::test]
+async fn a_restore_fails_the_usage_reports_of_its_days_and_of_no_others() {
+    let node = Node::start().await;
+    assert_exit(&usage(&node, &[]).await, 0, "");
+    let restored = restored_from(&node).await;
+
+    let gap = "the cluster was restored from a backup of 20";
+    for query in ["period=day", "period=month", "period=auto", "placement=local"] {
+        restored.client.get(&format!("/v1/usage?from=2020-01-01&{query}")).await.warns(&[gap]);
+    }
+    let failed = usage(&restored, &["--from", "2020-01"]).await;
+    assert_exit(&failed, 1, gap);
+    assert!(!String::from_utf8_lossy(&failed.stderr).contains("--by lane"), "{failed:?}");
+    for flags in [&["--to", "2020-01"][..], &["--from", "2999-01"], &["--allow-partial"]] {
+        assert_exit(&usage(&restored, flags).await, 0, "");
+    }
+}
+
 #[tokio::test]
 async fn dev_rejects_a_backup_of_another_region() {
     let dir = TestDir::new();

@@ -38,7 +38,7 @@ async fn every_route_accepts_a_percent_encoded_name() {
                 .await
                 .is(200)
                 .u64("version"),
-            2
+            created.u64("version") + 1
         );
 
         let held = client.post(&format!("{path}/acquire"), json!({})).await;
@@ -84,16 +84,14 @@ async fn list_names(client: &Client) -> Vec<String> {
 async fn the_rust_client_encodes_names() {
     let node = node_at_max_level().await;
     let client = client::Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
-    let resource = serde_json::from_value(json!({"limits": concurrency(2)})).unwrap();
+    let resource = json!({"limits": concurrency(2)});
 
     for name in NAMES {
         assert_eq!(client.put_resource(name, &resource).await.unwrap().name, name);
         assert_eq!(client.resource(name).await.unwrap().unwrap().name, name);
-        let request = serde_json::from_value(json!({})).unwrap();
-        let lease =
-            client.acquire(name, &request, &client::Client::new_key(), |_| {}).await.unwrap();
+        let lease = client.request(name).acquire().await.unwrap();
         assert_eq!(lease.resource, name);
-        client.release(&lease.id, &Default::default()).await.unwrap();
+        client.release_with(&lease.id, &Default::default()).await.unwrap();
     }
 
     let (mut names, mut cursor) = (Vec::new(), None);

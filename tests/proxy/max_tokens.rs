@@ -49,7 +49,7 @@ async fn a_maximum_above_a_ceiling_or_a_budget_is_not_reserved() {
     // The 510 tokens cannot fit a cap of 400, so the request reserves only its estimate.
     for resource in [
         json!({"limits": limits, "lanes": {"*": {"max": {"day": 400}}}}),
-        json!({"limits": limits, "budgets": ["small"]}),
+        json!({"limits": limits, "lanes": {}, "budgets": ["small"]}),
     ] {
         setup.define(resource).await;
         assert_eq!(setup.load_of("m", setup.proxy.chat(), "", "{}").await["output"], 200);

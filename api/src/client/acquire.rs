@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use reqwest::Method;
-use serde_json::json;
 use tokio::sync::oneshot;
 
 use super::attempt::{AttemptError, Cause, Request, Response, TimeShare};
@@ -23,8 +22,7 @@ use super::nodes::{group_subject, subject_of};
 use super::resources::resource_path;
 use super::retry::{self, Retries};
 use super::{Client, ClientError};
-use crate::acquire::{AcquireItemOptions, AcquireOptions, PoolRequest};
-use crate::detail::LeaseDetail;
+use crate::acquire::{AcquireItem, AcquireRequest, PoolRequest};
 use crate::error::{ErrorCode, Problem};
 use crate::lease::{Lease, LeaseState};
 use crate::quota::{self, LimitStatus};
@@ -70,7 +68,7 @@ struct Target {
     subject: Option<String>,
     key: String,
     unused: Arc<Unused>,
-    request: AcquireOptions,
+    request: AcquireRequest,
 }
 
 /// State that an acquire may have created on the server.
@@ -80,12 +78,12 @@ enum Pending {
     /// A request was sent and its outcome is unknown. The idempotency key can find the lease.
     Unknown,
     /// A queued, held or expired lease.
-    Lease(Box<LeaseDetail>),
+    Lease(Box<Lease>),
 }
 
 #[derive(Debug)]
 struct Granted {
-    lease: LeaseDetail,
+    lease: Lease,
     /// When the successful attempt was sent.
     sent: Instant,
 }
@@ -94,7 +92,7 @@ impl Acquisition {
     pub(super) fn new(
         client: &Client,
         resources: Vec<String>,
-        request: AcquireOptions,
+        request: AcquireRequest,
         key: Option<String>,
     ) -> Self {
         let (is_shared, key) = (key.is_some(), key.unwrap_or_else(Client::new_key));
@@ -138,7 +136,7 @@ impl Acquisition {
         Ok(Held::start(client, request, lease, trusted_until, Arc::clone(unused)))
     }
 
-    /// Returns the quota that remained at the grant or the rejection, like [`LeaseDetail::limits`].
+    /// Returns the quota that remained at the grant or the rejection, like [`Lease::limits`].
     /// It is empty before either, and after any other error.
     #[must_use]
     pub fn limits(&self) -> BTreeMap<String, LimitStatus> {
@@ -173,11 +171,8 @@ impl Acquisition {
     }
 
     /// Like [`Acquisition::hold`], and cleans up on failure.
-    pub(crate) async fn hold_or_give_up(
-        mut self,
-        on_wait: impl FnMut(&Lease),
-    ) -> Result<Held, ClientError> {
-        let held = self.hold(on_wait).await;
+    pub(super) async fn hold_or_give_up(mut self) -> Result<Held, ClientError> {
+        let held = self.hold(|_| {}).await;
         if held.is_err() {
             self.clean_up().await;
         }
@@ -185,11 +180,8 @@ impl Acquisition {
     }
 
     /// Acquires, and cleans up on failure.
-    pub(crate) async fn finish(
-        mut self,
-        on_wait: impl FnMut(&Lease),
-    ) -> Result<LeaseDetail, ClientError> {
-        match self.grant(on_wait).await {
+    pub(super) async fn finish(mut self) -> Result<Lease, ClientError> {
+        match self.grant(|_| {}).await {
             Ok(granted) => {
                 self.pending = Pending::Nothing;
                 Ok(granted.lease)
@@ -293,8 +285,8 @@ impl Acquisition {
     }
 
     /// Parses the lease, and routes later requests for its group to the resource's leader.
-    fn read(&mut self, response: &Response) -> Result<LeaseDetail, ClientError> {
-        let lease: LeaseDetail = response.read()?;
+    fn read(&mut self, response: &Response) -> Result<Lease, ClientError> {
+        let lease: Lease = response.read()?;
         self.target.prefer_group_of(&lease);
         if lease.state == LeaseState::Held || lease.state == LeaseState::Waiting {
             self.pending = Pending::Lease(lease.clone().into());
@@ -350,7 +342,7 @@ impl Cleanup for Target {
 impl Target {
     fn call(&self, hold: Duration, is_queued: bool) -> Result<Request<'_>, ClientError> {
         let hold_ms = u64::try_from(hold.as_millis()).unwrap_or(self.request.hold_ms);
-        let request = AcquireOptions { hold_ms, ..self.request.clone() };
+        let request = AcquireRequest { hold_ms, ..self.request.clone() };
         let (path, key) = (&self.path, &self.key);
         let call = if self.resources.len() == 1 {
             Request::new(Method::POST, path, key, Some(&request), TimeShare::Half)?
@@ -361,7 +353,7 @@ impl Target {
         };
         // A long poll would delay the rest of a batch.
         let item = hold.is_zero().then(|| {
-            let item = AcquireItemOptions::new(&self.resources, key, request);
+            let item = AcquireItem::new(&self.resources, key, request);
             Item::new("/v1/acquire:batch", &item)
         });
         Ok(Request { hold, is_queued, item: item.transpose()?, ..call })
@@ -369,11 +361,10 @@ impl Target {
 
     /// Returns the expired lease that an error names, unless a duplicate may have used it. It stays
     /// billed until it is released as unused.
-    fn expired(&self, error: &ClientError) -> Option<LeaseDetail> {
+    fn expired(&self, error: &ClientError) -> Option<Lease> {
         let ClientError::Problem(problem) = error else { return None };
-        let id = problem.lease().filter(|_| !self.unused.is_shared)?;
-        let lease = json!({"id": id, "resource": self.resources.first(), "state": "expired"});
-        serde_json::from_str(&lease.to_string()).ok()
+        let id = problem.lease.clone().filter(|_| !self.unused.is_shared)?;
+        Some(Lease::new(id, self.resources.first()?.clone(), LeaseState::Expired))
     }
 
     fn prefer_group_of(&self, lease: &Lease) {
@@ -431,7 +422,7 @@ impl Target {
                     ))
                 })??
             }
-            Pending::Lease(lease) => Some(LeaseDetail::clone(lease)),
+            Pending::Lease(lease) => Some(Lease::clone(lease)),
         };
         let Some(lease) = lease else { return Ok(()) };
 
@@ -443,7 +434,7 @@ impl Target {
     }
 
     /// Finds the lease of the idempotency key by repeating the acquire, the only lookup by key.
-    async fn find(&self) -> Result<Option<LeaseDetail>, ClientError> {
+    async fn find(&self) -> Result<Option<Lease>, ClientError> {
         let call = self.call(Duration::ZERO, false)?;
         let response =
             match self.client.retry(&call, Retries::new(Instant::now() + GIVE_UP_MAX)).await {
@@ -452,7 +443,7 @@ impl Target {
                 Err(error) => return Err(error),
             };
 
-        let lease: LeaseDetail = response.read()?;
+        let lease: Lease = response.read()?;
         self.prefer_group_of(&lease);
         Ok(Some(lease))
     }

@@ -12,9 +12,8 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::{Client, ClientError, Report};
-use crate::detail::{LeaseDetail, ReleasedDetail};
 use crate::error::ErrorCode;
-use crate::lease::{LeaseState, Load};
+use crate::lease::{Lease, LeaseState, Load, Released};
 
 /// The server accepts a report for this long after its lease has expired.
 const RETRY_FOR: Duration = Duration::from_secs(600);
@@ -64,12 +63,7 @@ pub(super) struct Ending {
 struct Awaited(Option<Ending>);
 
 impl Ending {
-    pub fn new(
-        client: &Client,
-        lease: &LeaseDetail,
-        mut report: Report,
-        timeout: Duration,
-    ) -> Self {
+    pub fn new(client: &Client, lease: &Lease, mut report: Report, timeout: Duration) -> Self {
         let is_billed = lease.spend.is_some() || !lease.budgets.is_empty();
         // An older server should never see the field that only prices need.
         report.billed.take_if(|_| lease.spend.is_none());
@@ -88,7 +82,7 @@ impl Ending {
     }
 
     /// Returns the result of the first round. Dropping the future does not cancel the release.
-    pub async fn send(self) -> Result<ReleasedDetail, ClientError> {
+    pub async fn send(self) -> Result<Released, ClientError> {
         let mut awaited = Awaited(None);
         let result = awaited.0.insert(self).first_round().await;
         if let Some(ending) = awaited.0.take() {
@@ -108,18 +102,18 @@ impl Ending {
         });
     }
 
-    async fn first_round(&self) -> Result<ReleasedDetail, ClientError> {
+    async fn first_round(&self) -> Result<Released, ClientError> {
         self.client.release_within(self.timeout, &self.id, &self.report).await
     }
 
-    fn conclude(mut self, result: &Result<ReleasedDetail, ClientError>) {
+    fn conclude(mut self, result: &Result<Released, ClientError>) {
         if !self.settle(result) {
             self.client.background.clone().spawn(self.retry());
         }
     }
 
     /// Records the result of a round. Returns false if another round may succeed.
-    fn settle(&mut self, result: &Result<ReleasedDetail, ClientError>) -> bool {
+    fn settle(&mut self, result: &Result<Released, ClientError>) -> bool {
         match result.as_ref().map_err(|error| (error, error.code())) {
             Err((ClientError::Unavailable(_), _)) => return false,
             // The server has applied the report of an expired lease.

@@ -97,7 +97,7 @@ impl ClientError {
     /// budget, so a longer wait does not help.
     #[must_use]
     pub fn budget(&self) -> Option<&str> {
-        if let Self::Problem(problem) = self { problem.budget() } else { None }
+        if let Self::Problem(problem) = self { problem.budget.as_deref() } else { None }
     }
 
     /// Returns true if the lease has expired. It is then billed its reservation until a release.
@@ -118,12 +118,11 @@ impl ClientError {
     /// Returns true if the acquire's idempotency key has no live lease.
     pub(super) fn is_end_of_acquire(&self) -> bool {
         use ErrorCode::{
-            LimitExceeded, LoadExceedsCapacity, QueueFull, ResourceNotFound, WaitTimeout,
+            LimitExceeded, LoadExceedsCapacity, Paused, PlacementMismatch, QueueFull,
+            ResourceNotFound, WaitTimeout,
         };
         self.is_end_of_lease()
             || self.budget().is_some()
-            || matches!(self, Self::Problem(problem)
-                if [Problem::PAUSED, Problem::PLACEMENT_MISMATCH].contains(&problem.code_name()))
             || matches!(
                 self.code(),
                 Some(
@@ -132,6 +131,8 @@ impl ClientError {
                         | QueueFull
                         | ResourceNotFound
                         | LoadExceedsCapacity
+                        | Paused
+                        | PlacementMismatch
                 )
             )
     }

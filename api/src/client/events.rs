@@ -13,8 +13,7 @@ use super::error::Unavailable;
 use super::retry::required_delay;
 use super::stream::unavailable;
 use super::{Client, ClientError};
-use crate::detail::EventDetail;
-use crate::event::{Event, EventKind, EventType, EventsGap, EventsLagged, EventsReady};
+use crate::event::{Event, EventKind, EventsGap, EventsLagged, EventsReady};
 use crate::path;
 
 /// Minimum and maximum delay before reconnecting.
@@ -32,11 +31,10 @@ pub struct EventsRequest {
 }
 
 impl EventsRequest {
-    fn path(&self, more_kinds: &[EventType]) -> String {
+    fn path(&self) -> String {
         let list = |items: Vec<String>| (!items.is_empty()).then(|| items.join("%2C"));
         let names = self.resources.iter().map(|name| path::segment(name));
         let kinds = self.kinds.iter().map(|kind| kind.as_str().to_owned());
-        let kinds = kinds.chain(more_kinds.iter().map(|kind| kind.as_str().to_owned()));
         let params = [
             ("resource", list(names.collect())),
             ("kinds", list(kinds.collect())),
@@ -52,25 +50,12 @@ type Messages = BoxStream<'static, Result<Sse, sse_stream::Error>>;
 
 /// A message of an event stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum EventMessage {
     /// The stream has started, or resumed on another node.
     Ready(EventsReady),
     /// An event.
     Event(Box<Event>),
-    /// Some events are no longer retained.
-    Gap(EventsGap),
-    /// The reader fell behind. The stream continues with new events.
-    Lagged(EventsLagged),
-}
-
-/// Like [`EventMessage`], with events of every kind and all their fields.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum StreamMessage {
-    /// The stream has started, or resumed on another node.
-    Ready(EventsReady),
-    /// An event.
-    Event(Box<EventDetail>),
     /// Some events are no longer retained.
     Gap(EventsGap),
     /// The reader fell behind. The stream continues with new events.
@@ -96,20 +81,13 @@ impl Client {
     /// Subscribes to new events. The first [`EventReader::next`] opens the connection.
     #[must_use]
     pub fn events(&self, request: &EventsRequest) -> EventReader {
-        self.events_of_kinds(request, &[])
-    }
-
-    /// Like [`Client::events`], selecting further kinds, such as `Paused`. Read those with
-    /// [`EventReader::next_detail`].
-    #[must_use]
-    pub fn events_of_kinds(&self, request: &EventsRequest, kinds: &[EventType]) -> EventReader {
-        EventReader { client: self.clone(), path: request.path(kinds), last_id: None, open: None }
+        EventReader { client: self.clone(), path: request.path(), last_id: None, open: None }
     }
 }
 
 impl EventReader {
-    /// Waits for the next message, skipping events of unknown kinds. May be called again after an
-    /// error.
+    /// Waits for the next message. An event may have a kind that this version does not know. May be
+    /// called again after an error.
     pub async fn next(&mut self) -> Result<EventMessage, ClientError> {
         loop {
             let (name, data) = self.next_raw().await?;
@@ -117,27 +95,12 @@ impl EventReader {
                 "ready" => from_str(&data).map(EventMessage::Ready),
                 "gap" => from_str(&data).map(EventMessage::Gap),
                 "lagged" => from_str(&data).map(EventMessage::Lagged),
-                kind if kind.parse::<EventKind>().is_err() => continue,
                 _ => from_str(&data).map(EventMessage::Event),
-            };
-            return message.map_err(|error| self.malformed(&error));
-        }
-    }
-
-    /// Like [`EventReader::next`], but returns events of every kind, with all their fields.
-    pub async fn next_detail(&mut self) -> Result<StreamMessage, ClientError> {
-        loop {
-            let (name, data) = self.next_raw().await?;
-            let message = match name.as_str() {
-                "ready" => from_str(&data).map(StreamMessage::Ready),
-                "gap" => from_str(&data).map(StreamMessage::Gap),
-                "lagged" => from_str(&data).map(StreamMessage::Lagged),
-                _ => from_str(&data).map(StreamMessage::Event),
             };
             // A message with an unknown name need not be an event.
             if message.is_ok()
                 || ["ready", "gap", "lagged"].contains(&&*name)
-                || name.parse::<EventType>().is_ok()
+                || name.parse::<EventKind>().is_ok()
             {
                 return message.map_err(|error| self.malformed(&error));
             }
@@ -228,7 +191,7 @@ mod tests {
             kinds: vec![EventKind::Granted, EventKind::TimedOut],
             region: None,
         };
-        assert_eq!(request.path(&[]), "/v1/events?resource=a%2Fb%2Cc&kinds=granted%2Ctimed_out");
-        assert_eq!(EventsRequest::default().path(&[]), "/v1/events?");
+        assert_eq!(request.path(), "/v1/events?resource=a%2Fb%2Cc&kinds=granted%2Ctimed_out");
+        assert_eq!(EventsRequest::default().path(), "/v1/events?");
     }
 }

@@ -10,9 +10,9 @@ use tokio::task::JoinHandle;
 use super::ending::{Ending, Unused};
 use super::error::Unavailable;
 use super::{Client, ClientError, Report};
-use crate::acquire::AcquireOptions;
-use crate::detail::{LeaseDetail, ReleasedDetail};
-use crate::lease::{ExtendRequest, Lease, LeaseState, Released};
+use crate::acquire::AcquireRequest;
+use crate::feedback::ExtendRequest;
+use crate::lease::{Lease, LeaseState, Released};
 
 /// A lease is renewed after this fraction (1/n) of its remaining time.
 const EXTEND_AFTER: u32 = 3;
@@ -36,7 +36,7 @@ const RELEASE_GRACE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Held {
     client: Client,
-    lease: LeaseDetail,
+    lease: Lease,
     unused: Arc<Unused>,
     /// The local deadline, or `None` once the lease is lost.
     trusted_until: watch::Receiver<Option<Instant>>,
@@ -54,7 +54,7 @@ fn trusted(lease: &Lease) -> Duration {
 /// little time may be certain; the lease is then extended first.
 pub(super) async fn confirm(
     client: &Client,
-    request: &AcquireOptions,
+    request: &AcquireRequest,
     lease: &Lease,
     sent: Instant,
     unused: &Unused,
@@ -66,7 +66,7 @@ pub(super) async fn confirm(
     }
 
     unused.is_extended.store(true, Relaxed);
-    let extend = ExtendRequest { ttl_ms: request.ttl_ms };
+    let extend = ExtendRequest { ttl_ms: request.ttl_ms, ..ExtendRequest::default() };
     let timeout = (left / 2).max(CONFIRM_MAX);
     let error = match tokio::time::timeout(
         timeout,
@@ -126,13 +126,13 @@ impl Held {
     /// Starts renewing a granted lease.
     pub(super) fn start(
         client: &Client,
-        request: &AcquireOptions,
-        lease: LeaseDetail,
+        request: &AcquireRequest,
+        lease: Lease,
         trusted_until: Instant,
         unused: Arc<Unused>,
     ) -> Self {
         let (trust, trusted) = watch::channel(Some(trusted_until));
-        let extend = ExtendRequest { ttl_ms: request.ttl_ms };
+        let extend = ExtendRequest { ttl_ms: request.ttl_ms, ..ExtendRequest::default() };
         let renewer = tokio::spawn(renew(
             client.clone(),
             lease.id.clone(),
@@ -154,13 +154,7 @@ impl Held {
 
     /// Returns the lease as it was granted. If it is `fast`, do not fence with its token.
     #[must_use]
-    pub fn detail(&self) -> &LeaseDetail {
-        &self.lease
-    }
-
-    /// Returns the fields of [`Held::detail`] that version 0.1 also has.
-    #[must_use]
-    pub fn lease(&self) -> &Lease {
+    pub fn detail(&self) -> &Lease {
         &self.lease
     }
 
@@ -191,15 +185,7 @@ impl Held {
     ///
     /// If no node responds, this returns the error, and the release is retried in the background
     /// until the lease has expired. With spend or budgets, it is retried for at least ten minutes.
-    pub async fn release_with(self, report: &Report) -> Result<Released, ClientError> {
-        self.release_detailed(report).await.map(|released| released.base)
-    }
-
-    /// Like [`Held::release_with`], and also returns the final spend.
-    pub async fn release_detailed(
-        mut self,
-        report: &Report,
-    ) -> Result<ReleasedDetail, ClientError> {
+    pub async fn release_with(mut self, report: &Report) -> Result<Released, ClientError> {
         self.end(report.clone()).send().await
     }
 

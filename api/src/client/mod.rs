@@ -26,8 +26,9 @@ use reqwest::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::feedback::ExtendRequest;
 pub use crate::feedback::RequestOutcome as Outcome;
-use crate::lease::{ExtendRequest, Lease};
+use crate::lease::Lease;
 use crate::path;
 use crate::secret::Secret;
 
@@ -38,6 +39,7 @@ mod batch;
 mod cluster;
 mod credentials;
 mod deferred;
+mod edit;
 mod ending;
 mod error;
 mod events;
@@ -62,8 +64,9 @@ use attempt::{Request, TimeShare};
 use background::Background;
 use batch::Batcher;
 use credentials::{ApiKey, Connector, reloadable};
+pub use edit::EditOptions;
 pub use error::{ClientError, Unavailable};
-pub use events::{EventMessage, EventReader, EventsRequest, StreamMessage};
+pub use events::{EventMessage, EventReader, EventsRequest};
 pub use held::Held;
 use nodes::Nodes;
 use report::OmitDetails;
@@ -177,7 +180,7 @@ impl Client {
     }
 
     /// Passes each distinct warning to `handler` instead of logging it with `tracing`. The server
-    /// warns, for example, about a load that no limit counts.
+    /// warns, for example, about a usage report that no limit counts.
     #[must_use]
     pub fn with_warning_handler(self, handler: impl Fn(&str) + Send + Sync + 'static) -> Self {
         Self { warnings: Arc::new(Warnings::new(handler)), ..self }
@@ -195,7 +198,7 @@ impl Client {
         format!("{:032x}", rand::rng().random::<u128>())
     }
 
-    /// Sets a new deadline for a held lease.
+    /// Extends a held lease, reports its usage so far, or both.
     pub async fn extend(&self, lease: &str, request: &ExtendRequest) -> Result<Lease, ClientError> {
         self.extend_within(self.timeout, lease, request).await.map(|(lease, _)| lease)
     }
@@ -215,18 +218,6 @@ impl Client {
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
         self.call::<(), T>(Method::GET, path, None).await
-    }
-
-    /// Sends a PUT that fails if the path exists.
-    async fn create<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        body: &impl Serialize,
-    ) -> Result<T, ClientError> {
-        let key = Self::new_key();
-        let request = Request::new(Method::PUT, path, &key, Some(body), TimeShare::Half)?;
-        let request = Request { create_only: true, ..request };
-        self.retry(&request, self.new_retries(Duration::ZERO)).await?.read()
     }
 
     async fn call<B: Serialize, T: DeserializeOwned>(

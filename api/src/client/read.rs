@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use reqwest::Method;
-use serde::de::DeserializeOwned;
 
 use super::attempt::TimeShare;
 use super::resources::resource_path;
@@ -12,6 +11,8 @@ use crate::daily::{DailyUsage, UsageDeletion, UsageFilter, UsageList};
 use crate::lease::{Lease, LeaseState};
 use crate::path;
 use crate::resource::List;
+use crate::series::StatsSeries;
+use crate::watch::ResourceStats;
 
 /// The time for which a node works on one request that deletes usage, with its last step.
 const DELETION_TIME: Duration = Duration::from_secs(3);
@@ -20,18 +21,16 @@ impl Client {
     /// Returns per-second statistics of the last minute, as one node saw them, for the `limit`
     /// resources with the longest queues. `region` is a region or `global`; without it, both groups
     /// of that node are included.
-    /// `T` is typically [`crate::detail::SeriesDetail`].
-    pub async fn last_minute_as<T: DeserializeOwned>(
+    pub async fn last_minute(
         &self,
         region: Option<&str>,
         limit: u64,
-    ) -> Result<T, ClientError> {
+    ) -> Result<StatsSeries, ClientError> {
         self.get(&format!("/v1/stats?range=1m&limit={limit}{}", param("region", region))).await
     }
 
     /// Returns the current statistics of a resource, as one node sees them.
-    /// `T` is typically [`crate::detail::StatsDetail`].
-    pub async fn stats_as<T: DeserializeOwned>(&self, resource: &str) -> Result<T, ClientError> {
+    pub async fn stats(&self, resource: &str) -> Result<ResourceStats, ClientError> {
         self.get(&resource_path(resource, "/stats")).await
     }
 
@@ -86,22 +85,18 @@ impl Client {
     }
 
     /// Returns the statistics of the last hour for one global resource, as one node saw them.
-    /// `T` is typically [`crate::detail::SeriesDetail`].
-    pub async fn global_hour_as<T: DeserializeOwned>(
-        &self,
-        resource: &str,
-    ) -> Result<T, ClientError> {
-        self.series_as(resource, "global", "1h").await
+    pub async fn global_hour(&self, resource: &str) -> Result<StatsSeries, ClientError> {
+        self.series(resource, "global", "1h").await
     }
 
     /// Returns the time series of a resource over a range such as `24h`, as one node saw them.
-    /// `placement` is its region or `global`. `T` is typically [`crate::detail::SeriesDetail`].
-    pub async fn series_as<T: DeserializeOwned>(
+    /// `placement` is its region or `global`.
+    pub async fn series(
         &self,
         resource: &str,
         placement: &str,
         range: &str,
-    ) -> Result<T, ClientError> {
+    ) -> Result<StatsSeries, ClientError> {
         let query = [("range", range), ("region", placement), ("resource", resource)];
         let query = query.map(|(name, value)| param(name, Some(value))).concat();
         self.get(&format!("/v1/stats?{}", query.trim_start_matches('&'))).await
@@ -116,30 +111,19 @@ impl Client {
         limit: u64,
         cursor: Option<&str>,
     ) -> Result<List<Lease>, ClientError> {
-        self.leases_as(resource, state, limit, cursor).await
-    }
-
-    /// Like [`Client::leases`], with each lease parsed as `T`.
-    pub async fn leases_as<T: DeserializeOwned>(
-        &self,
-        resource: &str,
-        state: Option<LeaseState>,
-        limit: u64,
-        cursor: Option<&str>,
-    ) -> Result<List<T>, ClientError> {
         self.leases_matching(resource, state, None, limit, cursor).await
     }
 
-    /// Like [`Client::leases_as`], restricted to one lane. A page that has a `next_cursor` may then
+    /// Like [`Client::leases`], restricted to one lane. A page that has a `next_cursor` may then
     /// be short or empty.
-    pub async fn leases_matching<T: DeserializeOwned>(
+    pub async fn leases_matching(
         &self,
         resource: &str,
         state: Option<LeaseState>,
         lane: Option<&str>,
         limit: u64,
         cursor: Option<&str>,
-    ) -> Result<List<T>, ClientError> {
+    ) -> Result<List<Lease>, ClientError> {
         let state = match state {
             Some(LeaseState::Held) => "&state=held",
             Some(LeaseState::Waiting) => "&state=waiting",
@@ -152,11 +136,6 @@ impl Client {
 
     /// Returns a lease in any state. The server counts this as a keepalive from its client.
     pub async fn lease(&self, id: &str) -> Result<Lease, ClientError> {
-        self.lease_as(id).await
-    }
-
-    /// Like [`Client::lease`], parsed as `T`.
-    pub async fn lease_as<T: DeserializeOwned>(&self, id: &str) -> Result<T, ClientError> {
         self.get(&format!("/v1/leases/{}", path::segment(id))).await
     }
 }

@@ -12,10 +12,9 @@ use super::attempt::{Request, TimeShare};
 use super::batch::Item;
 use super::retry::Retries;
 use super::{Client, ClientError, Outcome};
-use crate::detail::ReleasedDetail;
 use crate::error::ErrorCode;
-use crate::feedback::{Observation, ReleaseOptions};
-use crate::lease::{Lease, Load, ReleaseRequest, Released};
+use crate::feedback::{Observation, ReleaseRequest};
+use crate::lease::{Lease, Load, Released};
 use crate::path;
 
 /// After a server has rejected an observation's `limit` and `reset_ms`, they are omitted for this
@@ -71,7 +70,7 @@ impl Serialize for Report {
             let Details { limit, reset_ms } = self.details.get(name).copied().unwrap_or_default();
             (name.clone(), Observation { remaining, limit, reset_ms })
         };
-        let options = ReleaseOptions {
+        let options = ReleaseRequest {
             used: self.used.clone().filter(|_| !self.unused),
             billed: self.billed.clone(),
             counted: self.counted.clone(),
@@ -194,12 +193,6 @@ impl Report {
     }
 }
 
-impl From<&ReleaseRequest> for Report {
-    fn from(request: &ReleaseRequest) -> Self {
-        Self { used: request.used.clone(), ..Self::default() }
-    }
-}
-
 /// The time until which reports omit their [`Details`], shared by a client and its clones.
 #[derive(Debug, Default)]
 pub(super) struct OmitDetails(Mutex<Option<Instant>>);
@@ -235,28 +228,19 @@ impl Client {
         lease: &str,
         report: &Report,
     ) -> Result<Released, ClientError> {
-        self.release_detailed(lease, report).await.map(|released| released.base)
-    }
-
-    /// Like [`Client::release_with`], and also returns the final spend.
-    pub async fn release_detailed(
-        &self,
-        lease: &str,
-        report: &Report,
-    ) -> Result<ReleasedDetail, ClientError> {
         self.release_within(self.timeout, lease, report).await
     }
 
     /// Ends a lease whose work never started, so that it costs nothing. An extended lease keeps its
     /// charge.
-    pub async fn abandon(&self, lease: &str) -> Result<ReleasedDetail, ClientError> {
+    pub async fn abandon(&self, lease: &str) -> Result<Released, ClientError> {
         // An older server needs a zero for each dimension. Any error recurs in the release.
         let load = match self.lease(lease).await {
             Err(error @ ClientError::Unavailable(_)) => return Err(error),
             result => result.ok().and_then(|lease| lease.load),
         };
         let zero = Report::zero(&load.unwrap_or(Load::One(0)));
-        self.release_detailed(lease, &Report { unused: true, ..zero }).await
+        self.release_with(lease, &Report { unused: true, ..zero }).await
     }
 
     pub(super) async fn release_within(
@@ -264,7 +248,7 @@ impl Client {
         timeout: Duration,
         lease: &str,
         report: &Report,
-    ) -> Result<ReleasedDetail, ClientError> {
+    ) -> Result<Released, ClientError> {
         let deadline = Instant::now() + timeout;
         let send =
             |report| async move { self.send_release(lease, &report, Retries::new(deadline)).await };
@@ -322,7 +306,7 @@ impl Client {
         id: &str,
         report: &Report,
         retries: Retries,
-    ) -> Result<ReleasedDetail, ClientError> {
+    ) -> Result<Released, ClientError> {
         #[derive(Serialize)]
         struct BatchItem<'a> {
             id: &'a str,

@@ -5,9 +5,8 @@ use std::time::Duration;
 use super::acquire::Acquisition;
 use super::held::Held;
 use super::{Client, ClientError};
-use crate::acquire::AcquireOptions;
-use crate::detail::LeaseDetail;
-use crate::lease::Load;
+use crate::acquire::AcquireRequest;
+use crate::lease::{Lease, Load};
 
 /// An acquire that has not been sent yet. By default it has a load of 1 and does not wait.
 #[derive(Debug, Clone)]
@@ -15,7 +14,7 @@ use crate::lease::Load;
 pub struct LeaseRequest<'a> {
     client: &'a Client,
     resources: Vec<String>,
-    options: AcquireOptions,
+    options: AcquireRequest,
     key: Option<String>,
 }
 
@@ -29,7 +28,7 @@ impl Client {
     /// same placement. The lease's `resource` names the one that was charged.
     pub fn request_any(&self, resources: &[impl AsRef<str>]) -> LeaseRequest<'_> {
         let resources = resources.iter().map(|name| name.as_ref().to_owned()).collect();
-        LeaseRequest { client: self, resources, options: AcquireOptions::default(), key: None }
+        LeaseRequest { client: self, resources, options: AcquireRequest::default(), key: None }
     }
 }
 
@@ -71,7 +70,7 @@ impl LeaseRequest<'_> {
     }
 
     /// Replaces the whole request body, including the settings made so far.
-    pub fn options(mut self, options: AcquireOptions) -> Self {
+    pub fn options(mut self, options: AcquireRequest) -> Self {
         self.options = options;
         self
     }
@@ -85,12 +84,12 @@ impl LeaseRequest<'_> {
     /// Acquires the lease, and renews it until it is released or dropped. On failure, or if the
     /// future is dropped, the queue position or lease is given up. Requires a Tokio runtime.
     pub async fn hold(self) -> Result<Held, ClientError> {
-        self.start().hold_or_give_up(|_| {}).await
+        self.start().hold_or_give_up().await
     }
 
     /// Like [`LeaseRequest::hold`], but the lease is neither renewed nor released on drop.
-    pub async fn acquire(self) -> Result<LeaseDetail, ClientError> {
-        self.start().finish(|_| {}).await
+    pub async fn acquire(self) -> Result<Lease, ClientError> {
+        self.start().finish().await
     }
 
     /// Prepares an acquire that reports its queue position and can be interrupted. Its timeouts

@@ -1,7 +1,4 @@
 //! Creating, changing, pausing and reading resources.
-//!
-//! The generic methods take and return any serde type, typically [`crate::ResourceConfig`] and
-//! [`ResourceDetail`].
 
 use std::time::Duration;
 
@@ -10,45 +7,65 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Map;
 
-use super::attempt::{Request, TimeShare};
-use super::{Client, ClientError, param};
-use crate::detail::ResourceDetail;
+use super::{Client, ClientError, EditOptions, param};
 use crate::error::ErrorCode;
 use crate::feedback::PauseRequest;
 use crate::path;
 use crate::resource::List;
 use crate::usage::{Usage, UsageUpdate};
+use crate::view::ResourceView;
 
 pub(super) fn resource_path(name: &str, suffix: &str) -> String {
     format!("/v1/resources/{}{suffix}", path::segment(name))
 }
 
 impl Client {
-    /// Creates or replaces a resource from any serializable definition.
-    pub async fn put_resource_as<T: DeserializeOwned>(
+    /// Creates or replaces a resource from any serializable definition, typically a
+    /// [`crate::Resource`]. It keeps the budgets, prices and lanes that the definition omits.
+    pub async fn put_resource(
         &self,
         name: &str,
         resource: &impl Serialize,
-    ) -> Result<T, ClientError> {
-        self.call(Method::PUT, &resource_path(name, ""), Some(resource)).await
+    ) -> Result<ResourceView, ClientError> {
+        self.put_resource_with(name, resource, EditOptions::default()).await
+    }
+
+    /// Like [`Client::put_resource`], with options.
+    pub async fn put_resource_with(
+        &self,
+        name: &str,
+        resource: &impl Serialize,
+        options: EditOptions,
+    ) -> Result<ResourceView, ClientError> {
+        self.edit(Method::PUT, &resource_path(name, ""), Some(resource), options).await
     }
 
     /// Creates a resource. Fails with [`ErrorCode::VersionConflict`] if it exists.
-    pub async fn create_resource<T: DeserializeOwned>(
+    pub async fn create_resource(
         &self,
         name: &str,
         resource: &impl Serialize,
-    ) -> Result<T, ClientError> {
-        self.create(&resource_path(name, ""), resource).await
+    ) -> Result<ResourceView, ClientError> {
+        self.put_resource_with(name, resource, EditOptions::creating()).await
     }
 
     /// Changes a resource with a JSON merge patch (RFC 7396).
-    pub async fn patch_resource<T: DeserializeOwned>(
+    pub async fn patch_resource(
         &self,
         name: &str,
         patch: &impl Serialize,
-    ) -> Result<T, ClientError> {
-        self.call(Method::PATCH, &resource_path(name, ""), Some(patch)).await
+    ) -> Result<ResourceView, ClientError> {
+        self.patch_resource_with(name, patch, EditOptions::default()).await
+    }
+
+    /// Like [`Client::patch_resource`], with options.
+    pub async fn patch_resource_with(
+        &self,
+        name: &str,
+        patch: &impl Serialize,
+        options: EditOptions,
+    ) -> Result<ResourceView, ClientError> {
+        self.edit(Method::PATCH, &resource_path(name, ""), Some(patch), options).await
     }
 
     /// Stops all grants of a resource for `duration`, or until [`Client::resume`]. Requests that
@@ -58,14 +75,14 @@ impl Client {
         name: &str,
         duration: Option<Duration>,
         reason: Option<&str>,
-    ) -> Result<ResourceDetail, ClientError> {
+    ) -> Result<ResourceView, ClientError> {
         let for_ms = duration.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         let request = PauseRequest { for_ms, reason: reason.map(str::to_owned) };
         self.call(Method::POST, &resource_path(name, "/pause"), Some(&request)).await
     }
 
     /// Ends a pause.
-    pub async fn resume(&self, name: &str) -> Result<ResourceDetail, ClientError> {
+    pub async fn resume(&self, name: &str) -> Result<ResourceView, ClientError> {
         self.call(Method::POST, &resource_path(name, "/resume"), Some(&Map::new())).await
     }
 
@@ -84,11 +101,25 @@ impl Client {
         used: impl IntoIterator<Item = (impl Into<String>, u64)>,
     ) -> Result<Usage, ClientError> {
         let used = used.into_iter().map(|(limit, units)| (limit.into(), units)).collect();
-        let update = UsageUpdate { used, lane: lane.map(str::to_owned) };
-        self.call(Method::POST, &resource_path(name, "/usage"), Some(&update)).await
+        let update = UsageUpdate { used, lane: lane.map(str::to_owned), ..Default::default() };
+        self.update_usage(name, &update).await
+    }
+
+    /// Like [`Client::set_usage`], from a request that can have [currency](crate::currency).
+    pub async fn update_usage(
+        &self,
+        name: &str,
+        update: &UsageUpdate,
+    ) -> Result<Usage, ClientError> {
+        self.call(Method::POST, &resource_path(name, "/usage"), Some(update)).await
     }
 
     /// Returns a resource, or `None` if it does not exist.
+    pub async fn resource(&self, name: &str) -> Result<Option<ResourceView>, ClientError> {
+        self.resource_as(name).await
+    }
+
+    /// Like [`Client::resource`], parsed as `T`.
     pub async fn resource_as<T: DeserializeOwned>(
         &self,
         name: &str,
@@ -100,51 +131,49 @@ impl Client {
     }
 
     /// Returns one page of resources, ordered by name.
-    pub async fn resources_as<T: DeserializeOwned>(
+    pub async fn resources(
         &self,
         limit: u64,
         cursor: Option<&str>,
-    ) -> Result<List<T>, ClientError> {
+    ) -> Result<List<ResourceView>, ClientError> {
         self.resources_matching(None, None, limit, cursor).await
     }
 
-    /// Like [`Client::resources_as`], restricted to the names that start with `prefix` and to the
+    /// Like [`Client::resources`], restricted to the names that start with `prefix` and to the
     /// instances of `template`.
-    pub async fn resources_matching<T: DeserializeOwned>(
+    pub async fn resources_matching(
         &self,
         prefix: Option<&str>,
         template: Option<&str>,
         limit: u64,
         cursor: Option<&str>,
-    ) -> Result<List<T>, ClientError> {
+    ) -> Result<List<ResourceView>, ClientError> {
         let filters = [param("prefix", prefix), param("template", template)].concat();
         self.get(&format!("/v1/resources?limit={limit}{filters}{}", param("cursor", cursor))).await
     }
 
-    /// Like [`Client::resources_as`], without the instances of templates.
-    pub async fn resources_without_instances<T: DeserializeOwned>(
+    /// Like [`Client::resources`], without the instances of templates.
+    pub async fn resources_without_instances(
         &self,
         limit: u64,
         cursor: Option<&str>,
-    ) -> Result<List<T>, ClientError> {
+    ) -> Result<List<ResourceView>, ClientError> {
         let cursor = param("cursor", cursor);
         self.get(&format!("/v1/resources?limit={limit}&instances=false{cursor}")).await
     }
 
-    /// Deletes a resource. Fails with [`ErrorCode::VersionConflict`] if it has another version.
-    pub async fn delete_resource_version(
-        &self,
-        name: &str,
-        version: u64,
-    ) -> Result<(), ClientError> {
-        let (path, key) = (resource_path(name, ""), Self::new_key());
-        let request = Request::new(Method::DELETE, &path, &key, None::<&()>, TimeShare::Half)?;
-        let request = Request { version: Some(version), ..request };
-        self.retry(&request, self.new_retries(Duration::ZERO)).await?.read()
+    /// Deletes a resource. Fails with [`ErrorCode::UsageWouldBeLost`] for an instance with spend,
+    /// usage of a day or more, or a manual pause.
+    pub async fn delete_resource(&self, name: &str) -> Result<(), ClientError> {
+        self.delete_resource_with(name, EditOptions::default()).await
     }
 
-    /// Deletes a resource.
-    pub async fn delete_resource(&self, name: &str) -> Result<(), ClientError> {
-        self.call::<(), ()>(Method::DELETE, &resource_path(name, ""), None).await
+    /// Like [`Client::delete_resource`], with options.
+    pub async fn delete_resource_with(
+        &self,
+        name: &str,
+        options: EditOptions,
+    ) -> Result<(), ClientError> {
+        self.edit::<(), ()>(Method::DELETE, &resource_path(name, ""), None, options).await
     }
 }

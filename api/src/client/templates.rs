@@ -3,11 +3,11 @@
 use reqwest::Method;
 use serde::Serialize;
 
-use super::{Client, ClientError, param};
-use crate::error::Problem;
+use super::{Client, ClientError, EditOptions, param};
+use crate::error::ErrorCode;
 use crate::path;
 use crate::resource::List;
-use crate::template::{TemplateDetail, TemplateStats};
+use crate::template::{TemplateStats, TemplateView};
 
 fn template_path(name: &str) -> String {
     format!("/v1/templates/{}", path::segment(name))
@@ -19,17 +19,27 @@ impl Client {
         &self,
         name: &str,
         template: &impl Serialize,
-    ) -> Result<TemplateDetail, ClientError> {
-        self.call(Method::PUT, &template_path(name), Some(template)).await
+    ) -> Result<TemplateView, ClientError> {
+        self.put_template_with(name, template, EditOptions::default()).await
     }
 
-    /// Creates a template. Fails with [`crate::ErrorCode::VersionConflict`] if it exists.
+    /// Like [`Client::put_template`], with options.
+    pub async fn put_template_with(
+        &self,
+        name: &str,
+        template: &impl Serialize,
+        options: EditOptions,
+    ) -> Result<TemplateView, ClientError> {
+        self.edit(Method::PUT, &template_path(name), Some(template), options).await
+    }
+
+    /// Creates a template. Fails with [`ErrorCode::VersionConflict`] if it exists.
     pub async fn create_template(
         &self,
         name: &str,
         template: &impl Serialize,
-    ) -> Result<TemplateDetail, ClientError> {
-        self.create(&template_path(name), template).await
+    ) -> Result<TemplateView, ClientError> {
+        self.put_template_with(name, template, EditOptions::creating()).await
     }
 
     /// Changes a template and all its instances with a JSON merge patch (RFC 7396).
@@ -37,18 +47,24 @@ impl Client {
         &self,
         name: &str,
         patch: &impl Serialize,
-    ) -> Result<TemplateDetail, ClientError> {
-        self.call(Method::PATCH, &template_path(name), Some(patch)).await
+    ) -> Result<TemplateView, ClientError> {
+        self.patch_template_with(name, patch, EditOptions::default()).await
+    }
+
+    /// Like [`Client::patch_template`], with options.
+    pub async fn patch_template_with(
+        &self,
+        name: &str,
+        patch: &impl Serialize,
+        options: EditOptions,
+    ) -> Result<TemplateView, ClientError> {
+        self.edit(Method::PATCH, &template_path(name), Some(patch), options).await
     }
 
     /// Returns a template, or `None` if it does not exist.
-    pub async fn template(&self, name: &str) -> Result<Option<TemplateDetail>, ClientError> {
+    pub async fn template(&self, name: &str) -> Result<Option<TemplateView>, ClientError> {
         match self.get(&template_path(name)).await {
-            Err(ClientError::Problem(problem))
-                if problem.code_name() == Problem::TEMPLATE_NOT_FOUND =>
-            {
-                Ok(None)
-            }
+            Err(error) if error.code() == Some(ErrorCode::TemplateNotFound) => Ok(None),
             result => result.map(Some),
         }
     }
@@ -67,14 +83,22 @@ impl Client {
         &self,
         limit: u64,
         cursor: Option<&str>,
-    ) -> Result<List<TemplateDetail>, ClientError> {
+    ) -> Result<List<TemplateView>, ClientError> {
         self.get(&format!("/v1/templates?limit={limit}{}", param("cursor", cursor))).await
     }
 
     /// Deletes a template and its instances. Without `force`, fails with
-    /// [`Problem::TEMPLATE_IN_USE`] while an instance has a lease.
+    /// [`ErrorCode::TemplateInUse`] while an instance has a lease.
     pub async fn delete_template(&self, name: &str, force: bool) -> Result<(), ClientError> {
-        let query = if force { "?force=true" } else { "" };
-        self.call::<(), ()>(Method::DELETE, &format!("{}{query}", template_path(name)), None).await
+        self.delete_template_with(name, EditOptions { force, ..EditOptions::default() }).await
+    }
+
+    /// Like [`Client::delete_template`], with options.
+    pub async fn delete_template_with(
+        &self,
+        name: &str,
+        options: EditOptions,
+    ) -> Result<(), ClientError> {
+        self.edit::<(), ()>(Method::DELETE, &template_path(name), None, options).await
     }
 }

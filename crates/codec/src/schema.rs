@@ -20,17 +20,19 @@ pub struct Schema {
 }
 
 const RECORD_MAX: usize = caps::SMALL_RECORD_BYTES_MAX - ENVELOPE_BYTES;
+/// The bound of a record that contains a definition.
+const LARGE_RECORD_MAX: usize = caps::RECORD_BYTES_MAX - ENVELOPE_BYTES;
 
 /// The header of a checkpoint.
 pub const CHECKPOINT: Schema = schema(1, "checkpoint", 1, RECORD_MAX);
 /// A group's time and counters.
 pub const META: Schema = schema(2, "meta", 1, RECORD_MAX);
 /// A resource.
-pub const RESOURCE: Schema = schema(3, "resource", 1, caps::RECORD_BYTES_MAX - ENVELOPE_BYTES);
+pub const RESOURCE: Schema = schema(3, "resource", 1, LARGE_RECORD_MAX);
 /// A lease.
 pub const LEASE: Schema = schema(4, "lease", 1, RECORD_MAX);
 /// An idempotency record.
-pub const REMEMBERED: Schema = schema(5, "remembered request", 1, RECORD_MAX);
+pub const REMEMBERED: Schema = schema(5, "remembered request", 1, LARGE_RECORD_MAX);
 /// The payload of a log entry.
 pub const LOG_ENTRY: Schema =
     schema(6, "log entry", 1, caps::LOG_PAYLOAD_BYTES_MAX - ENVELOPE_BYTES);
@@ -62,7 +64,7 @@ pub const API_KEY: Schema = schema(17, "api key", 1, RECORD_MAX);
 /// A lane.
 pub const LANE: Schema = schema(18, "lane", 1, RECORD_MAX);
 /// A template change that instances have yet to follow.
-pub const TEMPLATE_CHANGE: Schema = schema(19, "template change", 1, RECORD_MAX);
+pub const TEMPLATE_CHANGE: Schema = schema(19, "template change", 1, LARGE_RECORD_MAX);
 /// A group's current calendar periods.
 pub const CALENDARS: Schema = schema(20, "calendars", 1, RECORD_MAX);
 /// A block of fast grants.

@@ -158,7 +158,7 @@ impl State {
     ) -> Result<Admission, Refusal> {
         let (load, lane) = (&terms.load, acquire.lane.as_ref().unwrap_or(&DEFAULT_LANE));
         let (resource, now) = (self.records.resource(id)?, entry.now);
-        if let Some(refusal) = resource.impossible_in(lane, load) {
+        if let Some(refusal) = resource.never_admits(lane, load, self.level()) {
             return Err(refusal);
         }
         let mut quote = None;

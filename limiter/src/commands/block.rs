@@ -241,7 +241,7 @@ impl State {
             // Two specs of one entry can have the same version, as when an override is reverted.
             let may_open = resource.effective_index != entry.index
                 && resource.spec.effective_grants() == Grants::Fast
-                && resource.pattern().is_none()
+                && !resource.name.is_template()
                 && !resource.has_waiting()
                 && resource.paused_until().max(resource.recalled_until()) <= entry.now
                 && own.len() < caps::BLOCKS_PER_HOLDER_MAX

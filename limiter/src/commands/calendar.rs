@@ -18,9 +18,13 @@ impl State {
         let level = self.level();
         let Calendars { periods, generations, advance_from, advance_again } = self.edit_calendars();
         let Some(current) = periods.get_mut(calendar) else { return Reply::Noted };
-        if begins && current.renumber(begin, entry.now, level) {
+        let counted_from = current.counts_from();
+        let is_reset = begins && current.renumber(begin, entry.now, level);
+        if is_reset || current.counts_from() != counted_from {
             *generations += 1;
-            current.generation = *generations;
+            if is_reset {
+                current.generation = *generations;
+            }
             *advance_again = advance_from.is_some();
             advance_from.get_or_insert_default();
         }

@@ -1,7 +1,7 @@
 //! Logic shared by the commands that change something: idempotency and preconditions.
 
 use crate::caps;
-use crate::model::command::Condition;
+use crate::model::condition::Condition;
 use crate::model::ids::ResourceId;
 use crate::model::name::RequestId;
 use crate::model::outcome::{Outcome, Refusal, Reply};
@@ -57,12 +57,6 @@ impl State {
     ) -> Result<(), Refusal> {
         let version =
             found.and_then(|id| self.records.resources.get(id)).map(|resource| resource.version);
-        let holds = match condition {
-            Condition::Any => true,
-            Condition::Absent => version.is_none(),
-            Condition::Present => version.is_some(),
-            Condition::Version(wanted) => version == Some(wanted),
-        };
-        if holds { Ok(()) } else { Err(Refusal::VersionConflict { version }) }
+        condition.check(version)
     }
 }

@@ -7,7 +7,9 @@ use crate::limit::Usage;
 use crate::model::copies::{Amount, BudgetReport, BudgetView, ChargeBudgets, Receipt, SyncBudgets};
 use crate::model::event::{BudgetEvent, EventKind};
 use crate::model::ids::ResourceId;
+use crate::model::name::LimitName;
 use crate::model::outcome::{Outcome, Reply};
+use crate::model::spec::LimitSpec;
 use crate::state::copies::follow::add_signed;
 use crate::state::resource::{ResourceRecord, Role};
 use crate::state::store::records::RecordKey;
@@ -52,12 +54,13 @@ impl State {
         entry: &mut Entry,
         views: Vec<BudgetView>,
     ) -> Result<(), InvariantViolation> {
+        let level = self.level();
         for mut view in views {
             let found = self.find_copy(view.name.as_str());
             let Some(id) = found.or_else(|| self.create_copy(entry, &view)) else { continue };
             view.spec = view.spec.map(|spec| self.specs.share(spec));
             let has_changed = self.edit_copy(id, |record| {
-                let has_changed = record.follow(&view, entry.now);
+                let has_changed = record.follow(&view, entry.now, level);
                 record.copy_mut().into_iter().for_each(|copy| copy.renewed = entry.now);
                 has_changed
             })?;
@@ -223,12 +226,41 @@ impl State {
             let Some(id) = found.or_else(|| self.create_instance(entry, &name).ok()) else {
                 continue;
             };
+            let amounts = self.follow_renames(id, amounts)?;
             for amount in amounts {
                 self.add_amount(entry, id, &amount)?;
             }
             self.emit_synced(entry, id, rejected)?;
         }
         Ok(Reply::Noted)
+    }
+
+    /// Gives the amounts of renamed limits their new names. A region may report before it learns them.
+    fn follow_renames(
+        &self,
+        id: ResourceId,
+        mut amounts: Vec<Amount>,
+    ) -> Result<Vec<Amount>, InvariantViolation> {
+        if !self.level().keeps_renamed_counters() {
+            return Ok(amounts);
+        }
+        let budget = self.records.resource(id)?;
+        let spec = &budget.spec;
+        let is_unreported = |(name, limit): &(&LimitName, &LimitSpec)| {
+            amounts.iter().all(|it| it.limit != **name || !it.counts_in(limit))
+        };
+        let mut unreported: Vec<_> = spec.lasting_limits().filter(is_unreported).collect();
+        // A renamed limit has an older counter than one that was added since.
+        let counter = |name| budget.limits().find(|it| it.name == name).map(|it| it.counter.id);
+        unreported.sort_by_key(|(name, _)| counter(*name));
+        for amount in &mut amounts {
+            if spec.limits.get(&amount.limit).is_none_or(|limit| !amount.counts_in(limit))
+                && let Some(nth) = unreported.iter().position(|(_, it)| amount.counts_in(it))
+            {
+                amount.limit = unreported.remove(nth).0.clone();
+            }
+        }
+        Ok(amounts)
     }
 
     /// Adds an amount without the cap on debt, because later refunds would otherwise reopen a budget
@@ -239,16 +271,26 @@ impl State {
         id: ResourceId,
         amount: &Amount,
     ) -> Result<(), InvariantViolation> {
-        let current = self.periods().get(&amount.calendar).and_then(|period| period.number);
-        if current.zip(amount.period).is_some_and(|(current, own)| current != own) {
-            return Ok(());
+        let current = self.periods().get(&amount.calendar);
+        let mut earlier = None;
+        if let Some((current, own)) = current.zip(amount.period)
+            && current.number.is_some_and(|number| number != own)
+        {
+            // The period is over, unless a wrong clock has ended it, or had begun it.
+            let Some(generation) = current.left_counts_from(own, entry.now) else { return Ok(()) };
+            earlier =
+                current.horizon().filter(|it| generation < it.counts_from).zip(Some(generation));
         }
-        let found = self.records.edit_resource(id)?.limits_mut().find(|limit| {
-            (limit.name, &limit.spec.cost) == (&amount.limit, &amount.cost)
-                && limit.spec.calendar().as_ref() == Some(&amount.calendar)
-        });
+        let mut limits = self.records.edit_resource(id)?.limits_mut();
+        let found =
+            limits.find(|limit| *limit.name == amount.limit && amount.counts_in(limit.spec));
         let Some(mut limit) = found else { return Ok(()) };
-        if let Ok(units) = u64::try_from(amount.units) {
+        if let (Some((horizon, generation)), Usage::Fixed(fixed)) =
+            (earlier, &mut limit.counter.usage)
+        {
+            let units = fixed.earlier_mut(generation, horizon);
+            units.into_iter().for_each(|units| *units = add_signed(*units, amount.units));
+        } else if let Ok(units) = u64::try_from(amount.units) {
             limit.charge(units, entry.now);
         } else if let Usage::Fixed(fixed) = &mut limit.counter.usage {
             fixed.used = add_signed(fixed.used, amount.units);

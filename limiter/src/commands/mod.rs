@@ -6,13 +6,13 @@ pub(crate) mod block;
 pub(crate) mod calendar;
 pub(crate) mod change;
 pub(crate) mod copies;
+mod edit;
 pub(crate) mod names;
 pub(crate) mod raise;
 pub(crate) mod recall;
 mod rejoin;
 pub(crate) mod release;
 pub(crate) mod resource;
-pub(crate) mod scope;
 pub(crate) mod template;
 #[cfg(test)]
 mod tests;
@@ -127,6 +127,7 @@ impl State {
             Command::RecordRemoval(removal) => Ok(self.record_removal(removal)),
             Command::RecordLostNode(node) => Ok(self.record_lost_node(node)),
             Command::RecordRestore(restore) => Ok(self.record_restore(*restore)),
+            Command::Edit(edit) => self.edit(entry, &edit),
         }
     }
 }

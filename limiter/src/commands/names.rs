@@ -5,7 +5,8 @@ use std::ops::Bound;
 use crate::caps;
 use crate::collections::prefixes::under;
 use crate::model::command::{ClaimName, FenceClaims, UnclaimName};
-use crate::model::outcome::{Outcome, Refusal, Reply};
+use crate::model::name::{NamePattern, Placement};
+use crate::model::outcome::{ClaimView, Outcome, Refusal, Reply};
 use crate::model::time::LogTime;
 use crate::state::names::NameReservation;
 use crate::state::store::changes::Tracked;
@@ -52,7 +53,10 @@ impl State {
 
     /// Checks that all names under the `match` of a template have its placement, and that no two
     /// templates have the same one. O(reservations under a new `match`).
-    fn check_overlap(&self, claim: &ClaimName) -> Result<(), Refusal> {
+    ///
+    /// # Errors
+    /// The refusal that a new reservation would get.
+    pub fn check_overlap(&self, claim: &ClaimName) -> Result<(), Refusal> {
         let prefixes = &self.indexes.claimed_prefixes;
         let find = |id: u64| self.records.claims.get(id);
         let is_elsewhere = |other: &&Tracked<NameReservation>| other.placement != claim.placement;
@@ -64,19 +68,36 @@ impl State {
             Some(_) if prefixes.len() >= caps::TEMPLATES_MAX => {
                 return Err(Refusal::TooManyTemplates);
             }
-            Some(pattern) => {
-                let prefix = pattern.prefix();
-                let names =
-                    under(&self.indexes.claimed, prefix, Bound::Unbounded).map(|(_, id)| *id);
-                let around = prefixes.longest(prefix).map(|(_, id)| id);
-                let overlapping = around.into_iter().chain(prefixes.under(prefix)).chain(names);
-                prefixes
-                    .get(prefix)
-                    .and_then(find)
-                    .or_else(|| overlapping.filter_map(find).find(is_elsewhere))
-            }
+            Some(pattern) => self.overlapping(pattern, &claim.placement).next(),
         };
         conflict.map_or(Ok(()), |other| Err(Refusal::ClaimConflict(other.view())))
+    }
+
+    /// The reservation with the same `match`, and then those of other placements that overlap it.
+    fn overlapping<'a>(
+        &'a self,
+        pattern: &'a NamePattern,
+        placement: &'a Placement,
+    ) -> impl Iterator<Item = &'a Tracked<NameReservation>> {
+        let (prefixes, prefix) = (&self.indexes.claimed_prefixes, pattern.prefix());
+        let find = |id: u64| self.records.claims.get(id);
+        let names = under(&self.indexes.claimed, prefix, Bound::Unbounded).map(|(_, id)| *id);
+        let around = prefixes.longest(prefix).map(|(_, id)| id);
+        let overlapping = around.into_iter().chain(prefixes.under(prefix)).chain(names);
+        let elsewhere = overlapping.filter_map(find).filter(move |it| it.placement != *placement);
+        prefixes.get(prefix).and_then(find).into_iter().chain(elsewhere)
+    }
+
+    /// Up to `max` reservations that keep a `match` from being reserved for a placement. One may be
+    /// listed twice. O(reservations under the `match`).
+    #[must_use]
+    pub fn claims_against(
+        &self,
+        pattern: &NamePattern,
+        placement: &Placement,
+        max: usize,
+    ) -> Vec<ClaimView> {
+        self.overlapping(pattern, placement).take(max).map(|claim| claim.view()).collect()
     }
 
     /// Keeps an existing reservation, and renumbers it if it was fenced.

@@ -1,17 +1,19 @@
-//! Commands that administer a resource: put, patch, delete, pause and resume.
+//! Commands that administer a resource: pause and resume, and below level 10 put, patch and delete.
 
 use std::sync::Arc;
 
 use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
 use crate::model::command::{
-    BudgetScope, Condition, DeleteResource, PatchResource, Pause, PutClaimed, PutResource, Resume,
+    DeleteResource, PatchResource, Pause, PutClaimed, PutResource, Resume,
 };
+use crate::model::condition::{BudgetScope, Condition};
+use crate::model::edit::{Change, Edit, EditAttempt};
 use crate::model::event::EventKind;
 use crate::model::ids::ResourceId;
 use crate::model::name::{NamePattern, ResourceName};
 use crate::model::outcome::{Outcome, Refusal, Reply, ResourceView};
-use crate::model::spec::ResourceSpec;
+use crate::model::spec::{InvalidResource, ResourceSpec};
 use crate::state::calendar::Periods;
 use crate::state::feedback::pause::INDEFINITE;
 use crate::state::resource::{ResourceRecord, Role};
@@ -27,6 +29,7 @@ impl State {
     ) -> Outcome {
         let body = hash_of(&put);
         self.once(entry, put.request.clone(), body, |state, entry| {
+            state.check_unedited()?;
             let found = state.resolve(entry, &put.resource)?;
             // An instance may be evicted at any time, so a put treats it as absent where it can.
             let is_instance = state.is_instance(&put.resource);
@@ -34,7 +37,11 @@ impl State {
                 state.check_condition(found, put.condition)?;
             }
             put.spec.validate().map_err(Refusal::InvalidResource)?;
-            state.check_pattern(found, &put)?;
+            if put.resource.is_template() && put.pattern.is_none() {
+                let bad = InvalidResource::new("match", "is required for a template");
+                return Err(Refusal::InvalidResource(bad));
+            }
+            state.check_pattern(found, &put.resource, put.pattern.as_ref())?;
             state.check_definition_scope(scope, &put.resource, put.pattern.as_ref(), &put.spec)?;
             let periods = state.prepare_change(put.pattern.as_ref(), &put.spec)?;
 
@@ -54,6 +61,12 @@ impl State {
             }
             Ok(Reply::Put { created, resource: state.resource_reply(id)? })
         })
+    }
+
+    /// Rejects a put or patch that was proposed before the rise to level 10, if an edit has overtaken
+    /// it. It knows nothing of own fields.
+    fn check_unedited(&self) -> Result<(), Refusal> {
+        if self.records.meta.edits.last > 0 { Err(Refusal::Unreviewed) } else { Ok(()) }
     }
 
     /// Checks that the group has space for a new spec. For a template, returns the periods that
@@ -80,7 +93,7 @@ impl State {
         let spec = self.specs.share(Arc::new(spec));
         self.with_resource(entry, id, Legacy::Skips, |state, entry| {
             entry.advance_on_exit = true;
-            Ok(state.replace_spec(entry, id, spec)?)
+            Ok(state.replace_spec(entry, id, spec, None)?)
         })?;
         Ok(self.publish_template(entry, id, periods)?)
     }
@@ -96,18 +109,25 @@ impl State {
         }
 
         let outcome = self.put(entry, put, &scope);
-        let created = matches!(&outcome, Ok(Reply::Put { created: true, .. }));
-        if created && fencing_token > self.records.meta.fencing_token {
-            self.records.changes.edit(RecordKey::Meta, &mut self.records.meta).fencing_token =
-                fencing_token;
+        if matches!(&outcome, Ok(Reply::Put { created: true, .. })) {
+            self.raise_fencing_token(fencing_token);
         }
         outcome
+    }
+
+    /// Has the group issue only fencing tokens above this one.
+    pub(super) fn raise_fencing_token(&mut self, token: u64) {
+        if token > self.records.meta.fencing_token {
+            self.records.changes.edit(RecordKey::Meta, &mut self.records.meta).fencing_token =
+                token;
+        }
     }
 
     pub(crate) fn patch(&mut self, entry: &mut Entry, mut patch: PatchResource) -> Outcome {
         let scope = patch.scope.take();
         let body = hash_of(&patch);
         self.once(entry, patch.request, body, |state, entry| {
+            state.check_unedited()?;
             let found = state.resolve(entry, &patch.resource)?;
             if !state.has_own_spec(&patch.resource)
                 && let Some(template) = state.template_of(&patch.resource)
@@ -131,7 +151,14 @@ impl State {
     pub(crate) fn delete(&mut self, entry: &mut Entry, mut delete: DeleteResource) -> Outcome {
         let scope = delete.scope.take();
         let body = hash_of(&delete);
-        self.once(entry, delete.request, body, |state, entry| {
+        self.once(entry, delete.request.clone(), body, |state, entry| {
+            if state.check_unedited().is_err() {
+                let DeleteResource { request, resource, condition, force, .. } = delete;
+                let attempt = EditAttempt { scope, ..EditAttempt::default() };
+                let edit = Edit::new(request, resource, Change::Delete { force });
+                return state
+                    .decide_edit(entry, &Edit { condition, discard_usage: true, attempt, ..edit });
+            }
             let id = state.resolve(entry, &delete.resource)?.ok_or(Refusal::ResourceNotFound)?;
             state.check_condition(Some(id), delete.condition)?;
             state.check_delete_scope(&scope, state.records.resource(id)?)?;
@@ -144,15 +171,25 @@ impl State {
                     return Err(Refusal::TemplateInUse);
                 }
             }
-            state.with_resource(entry, id, Legacy::Skips, |state, entry| {
-                entry.advance_on_exit = true;
-                if !state.revert_to_template(entry, id)? {
-                    state.mark_deleted(id)?;
-                    entry.emit(state.records.resource(id)?, EventKind::Deleted);
-                    state.publish_template(entry, id, periods)?;
-                }
-                Ok(Reply::Deleted)
-            })
+            state.delete_resolved(entry, id, periods)
+        })
+    }
+
+    /// Carries out a delete. `periods` are those that the instances of a template count now.
+    pub(super) fn delete_resolved(
+        &mut self,
+        entry: &mut Entry,
+        id: ResourceId,
+        periods: Periods,
+    ) -> Outcome {
+        self.with_resource(entry, id, Legacy::Skips, |state, entry| {
+            entry.advance_on_exit = true;
+            if !state.revert_to_template(entry, id)? {
+                state.mark_deleted(id)?;
+                entry.emit(state.records.resource(id)?, EventKind::Deleted);
+                state.publish_template(entry, id, periods)?;
+            }
+            Ok(Reply::Deleted)
         })
     }
 

@@ -4,11 +4,8 @@ use std::ops::Bound;
 
 use crate::caps;
 use crate::collections::prefixes::under;
-use crate::model::command::PutResource;
 use crate::model::ids::ResourceId;
 use crate::model::name::NamePattern;
-use crate::model::outcome::Refusal;
-use crate::model::spec::InvalidResource;
 use crate::state::calendar::Periods;
 use crate::state::resource::Role;
 use crate::state::store::records::RecordKey;
@@ -17,54 +14,6 @@ use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 impl State {
-    /// Checks the `match` of a put against its name, and against the other templates.
-    pub(crate) fn check_pattern(
-        &self,
-        found: Option<ResourceId>,
-        put: &PutResource,
-    ) -> Result<(), Refusal> {
-        let invalid =
-            |allowed| Err(Refusal::InvalidResource(InvalidResource::new("match", allowed)));
-        let pattern = match (&put.pattern, put.resource.is_template()) {
-            (None, false) => return Ok(()),
-            (None, true) => return invalid("is required for a template"),
-            (Some(_), false) => return invalid("is only for templates"),
-            (Some(pattern), true) => pattern,
-        };
-        NamePattern::of_template(pattern.as_str()).map_err(Refusal::InvalidResource)?;
-
-        let conflict = match (found, self.indexes.templates.get(pattern.prefix())) {
-            (None, None) if self.indexes.templates.len() >= caps::TEMPLATES_MAX => {
-                return Err(Refusal::TooManyTemplates);
-            }
-            (own, other) if own == other => return Ok(()),
-            (None, Some(other)) => {
-                let name = self.records.resource(other)?.name.template_name();
-                format!("match: the template {name} already has {pattern}")
-            }
-            _ => "match cannot be changed: delete the template and create it again".to_owned(),
-        };
-        Err(Refusal::TemplateConflict(conflict))
-    }
-
-    /// Checks that another change of a template can be recorded.
-    pub(crate) fn check_template_changes(&self) -> Result<(), Refusal> {
-        let is_full = self.records.template_changes.len() >= caps::TEMPLATE_CHANGES_MAX;
-        if is_full { Err(Refusal::TemplatesBusy) } else { Ok(()) }
-    }
-
-    /// Returns true if an instance of the template with this `match` has a live lease.
-    pub(crate) fn is_in_use(&self, pattern: &NamePattern) -> bool {
-        under(&self.indexes.busy, pattern.prefix(), Bound::Unbounded).any(|(_, id)| {
-            let is_own = |id| {
-                self.current(id).is_some_and(|record| {
-                    record.instance().is_some_and(|own| own.pattern == *pattern)
-                })
-            };
-            !self.live(*id).timers.is_empty() && is_own(*id)
-        })
-    }
-
     /// The current periods of the limits that instances under a `match` have now.
     pub(crate) fn periods_under(&self, pattern: &NamePattern) -> Periods {
         let template = self.template_for(pattern.prefix());
@@ -77,13 +26,27 @@ impl State {
         &mut self,
         entry: &mut Entry,
         id: ResourceId,
-        mut periods: Periods,
+        periods: Periods,
     ) -> Result<(), InvariantViolation> {
+        if self.record_template_change(entry, id, periods)? {
+            entry.work_left = self.sweep_templates(entry, entry.work_left);
+        }
+        Ok(())
+    }
+
+    /// Like [`State::publish_template`], without starting the sweep. Returns true if there may be
+    /// instances to follow.
+    pub(super) fn record_template_change(
+        &mut self,
+        entry: &Entry,
+        id: ResourceId,
+        mut periods: Periods,
+    ) -> Result<bool, InvariantViolation> {
         let template = self.records.resource(id)?;
-        let Some(pattern) = template.pattern() else { return Ok(()) };
+        let Some(pattern) = template.pattern() else { return Ok(false) };
         let mut names = under(&self.indexes.names, pattern.prefix(), Bound::Unbounded);
         if self.indexes.instances_len == 0 || names.next().is_none() {
-            return Ok(());
+            return Ok(false);
         }
         drop(names);
 
@@ -101,14 +64,18 @@ impl State {
             sweeps_all: false,
             swept: None,
             heir: heir.and_then(|heir| heir.pattern().cloned()),
+            succession: None,
         };
+        self.push_template_change(change);
+        Ok(true)
+    }
+
+    pub(super) fn push_template_change(&mut self, change: TemplateChange) {
         let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);
         meta.template_changes += 1;
         let number = meta.template_changes;
         let change = self.records.changes.create(RecordKey::TemplateChange(number), change);
         self.records.template_changes.insert(number, change);
-        entry.work_left = self.sweep_templates(entry, entry.work_left);
-        Ok(())
     }
 
     /// Makes an override an instance again, if a template matches its name. Returns true if so.
@@ -119,7 +86,7 @@ impl State {
     ) -> Result<bool, InvariantViolation> {
         let resource = self.records.resource(id)?;
         let template = self.template_for(resource.name.as_str());
-        let is_override = resource.instance().is_none() && resource.pattern().is_none();
+        let is_override = resource.instance().is_none() && !resource.name.is_template();
         let Some(template) = template.filter(|_| is_override) else { return Ok(false) };
 
         let (spec, mut role) = (template.spec.clone(), self.role_under(template));
@@ -130,9 +97,7 @@ impl State {
             instance.keep_until = entry.now.after_us(kept_us);
         }
         let version = template.version;
-        // The change then gives it the version of the template.
-        self.records.edit_resource(id)?.version = version.saturating_sub(1);
-        self.replace_spec(entry, id, spec.clone())?;
+        self.replace_spec(entry, id, spec.clone(), Some(version))?;
         self.remove_calendars(&spec);
         self.set_role(id, role).map(|()| true)
     }
@@ -148,7 +113,7 @@ impl State {
     }
 
     /// Carries template changes through to the instances: first to those in use, so that their
-    /// waiters benefit, and then to all. Returns the steps left.
+    /// waiters benefit, and then to all. Followers take one pass. Returns the steps left.
     pub(crate) fn sweep_templates(&mut self, entry: &mut Entry, mut steps: usize) -> usize {
         while steps > 0 {
             let changes = &mut self.records.template_changes;
@@ -161,7 +126,11 @@ impl State {
             let Some(change) = changes.get_mut(&number) else { break };
             let change = self.records.changes.edit(key, change);
 
-            let names = if change.sweeps_all { &self.indexes.names } else { &self.indexes.busy };
+            let names = match (&change.succession, change.sweeps_all) {
+                (Some(_), _) => &self.indexes.own.followers,
+                (None, true) => &self.indexes.names,
+                (None, false) => &self.indexes.busy,
+            };
             let from = change
                 .swept
                 .as_ref()
@@ -172,7 +141,9 @@ impl State {
                     change.swept = Some(name);
                     steps = self.visit(entry, id, steps).saturating_sub(1);
                 }
-                None if !change.sweeps_all => (change.sweeps_all, change.swept) = (true, None),
+                None if !change.sweeps_all && change.succession.is_none() => {
+                    (change.sweeps_all, change.swept) = (true, None)
+                }
                 None => {
                     drop(changes.remove(&number).map(|done| self.records.changes.remove(key, done)))
                 }

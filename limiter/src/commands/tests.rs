@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::command::{Acquire, Command, Condition, PutResource, Release};
+use crate::model::command::{Acquire, Command, PutResource, Release};
+use crate::model::condition::Condition;
 use crate::model::lease_id::LeaseId;
 use crate::model::level::LEVEL_MAX;
 use crate::model::load::Load;

@@ -6,12 +6,15 @@
 //! The command may lower the usage of a reserve, but never raises it. A limit must count at least what
 //! its reserves count, or else too little is withheld from the other lanes.
 
+use crate::caps;
 use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
+use crate::limit::Debt;
 use crate::limit::part::{Part, PartKind};
 use crate::model::command::SetUsage;
 use crate::model::event::{EventKind, UsageChange};
 use crate::model::ids::{LaneId, ResourceId};
+use crate::model::level::Level;
 use crate::model::name::{LaneName, LimitName};
 use crate::model::numbers::scale;
 use crate::model::outcome::{Outcome, Refusal, Reply};
@@ -28,11 +31,11 @@ impl State {
             if state.resolve(entry, &set.resource)?.is_none()
                 && let Some(template) = state.template_for(set.resource.as_str())
             {
-                check(&template.spec, set)?;
+                check(&template.spec, set, state.level())?;
             }
             let id = state.resolve_or_instantiate(entry, &set.resource)?;
             state.with_resource(entry, id, Legacy::Advances, |state, entry| {
-                check(&state.records.resource(id)?.spec, set)?;
+                check(&state.records.resource(id)?.spec, set, state.level())?;
                 if let Some(lane) = &set.lane {
                     state.open_lane(entry.now, id, lane)?;
                 }
@@ -58,10 +61,10 @@ impl State {
         name: &LimitName,
         used: u64,
     ) -> Result<(), InvariantViolation> {
-        let (now, counter) = (entry.now, self.counter_id(id, name)?);
+        let (now, (counter, debt)) = (entry.now, self.counter_of(id, name)?);
         let record = self.records.edit_resource(id)?;
         for limit in record.limits_mut().filter(|limit| limit.name == name) {
-            limit.counter.set_used(limit.spec.rule, used, now);
+            limit.counter.set_used(limit.spec.rule, used, debt, now);
             entry.buckets.extend(limit.bucket_change(UsageChange::Set(used)));
         }
 
@@ -97,10 +100,10 @@ impl State {
         limit: &LimitName,
         used: u64,
     ) -> Result<(), InvariantViolation> {
-        let counter = self.counter_id(id, limit)?;
+        let (counter, debt) = self.counter_of(id, limit)?;
         let edited = self.lane_id(id, lane).and_then(|lane| {
             self.edit_parts(lane, counter, |part| match part.kind {
-                PartKind::Ceiling => part.set_used(used, now),
+                PartKind::Ceiling => part.set_used(used, debt, now),
                 PartKind::Reserve | PartKind::Proportion => {
                     part.counter.lower_to(part.rule, used, now);
                 }
@@ -109,10 +112,15 @@ impl State {
         edited.ok_or_else(|| InvariantViolation::new("the lane to set is missing"))
     }
 
-    fn counter_id(&self, id: ResourceId, name: &LimitName) -> Result<u32, InvariantViolation> {
+    /// The id of a limit's counter, and the debt that it can have.
+    fn counter_of(
+        &self,
+        id: ResourceId,
+        name: &LimitName,
+    ) -> Result<(u32, Debt), InvariantViolation> {
         let limit = self.records.resource(id)?.limits().find(|limit| limit.name == name);
         let missing = || InvariantViolation::new("the limit to set is missing");
-        limit.map(|limit| limit.counter.id).ok_or_else(missing)
+        limit.map(|limit| (limit.counter.id, limit.spec.debt(self.level()))).ok_or_else(missing)
     }
 
     /// Runs `change` on a lane's parts of the limit with this counter.
@@ -136,19 +144,26 @@ impl State {
 }
 
 /// Checks that the command names only rate limits, or only ceilings in them, within their quotas.
-fn check(spec: &ResourceSpec, set: &SetUsage) -> Result<(), Refusal> {
+/// Spend may exceed its quota.
+fn check(spec: &ResourceSpec, set: &SetUsage, level: Level) -> Result<(), Refusal> {
     for (name, used) in &set.used {
         let uncapped = set.lane.as_ref().filter(|lane| !spec.lane(lane).max.contains_key(name));
-        let problem = match (spec.limits.get(name).map(|limit| limit.rule), uncapped) {
+        let problem = match (spec.limits.get(name), uncapped) {
             (None, _) => "is not a limit of this resource".to_owned(),
-            (Some(rule), _) if !rule.is_rate() => {
+            (Some(limit), _) if !limit.rule.is_rate() => {
                 "is a concurrency limit: release its leases instead".to_owned()
             }
             (Some(_), Some(lane)) => format!("has no max for the lane {lane}"),
-            (Some(rule), None) => match rule.quota().max(rule.capacity()) {
-                most if *used > most => format!("must be at most {most}"),
-                _ => continue,
-            },
+            (Some(limit), None) => {
+                let most = match limit.debt(level) {
+                    Debt::Capped => limit.rule.quota().max(limit.rule.capacity()),
+                    Debt::Full => caps::LOAD_MAX,
+                };
+                if *used <= most {
+                    continue;
+                }
+                format!("must be at most {most}")
+            }
         };
         return Err(Refusal::Malformed(format!("used: {name} {problem}")));
     }

@@ -176,6 +176,7 @@ impl Holder {
         let is_eligible = acquire.alternatives.is_empty()
             && acquire.validate().is_ok()
             && resource.impossible(&load).is_none()
+            && spec.uncounted(&load, state.level()).is_none()
             && load.total() > 0
             && ttl_ms <= caps::BLOCK_TTL_MS_MAX
             && !(is_keyed && state.find_request(&acquire.request).is_some());

@@ -102,7 +102,8 @@ impl State {
         id: ResourceId,
     ) -> Result<(), InvariantViolation> {
         let (lease, resource) = (self.records.lease(seq)?, self.records.resource(id)?);
-        let refusal = resource.impossible_in(lease.lane(), &lease.load_in(&resource.spec));
+        let load = lease.load_in(&resource.spec);
+        let refusal = resource.never_admits(lease.lane(), &load, self.level());
         refusal.map_or(Ok(()), |refusal| self.reject(entry, seq, id, refusal))
     }
 

@@ -156,6 +156,7 @@ impl State {
         seq: LeaseSeq,
         adjustment: Adjustment<'_>,
     ) -> Result<(), InvariantViolation> {
+        let level = self.level();
         let record = self.records.edit_lease(seq)?;
         let Some(mut bill) = record.bill.take() else { return Ok(()) };
         // A recharge moves only the charges to the resource.
@@ -181,7 +182,7 @@ impl State {
                     && !(is_late && own.is_of_earlier_period(limit.counter))
                 {
                     let (refunded, debited) =
-                        own.adjust(entry, &mut limit, adjustment, origin, is_copy);
+                        own.adjust(entry, &mut limit, adjustment, origin, is_copy, level);
                     limit.list(refunded, &mut made.refunded);
                     limit.list(debited, &mut made.debited);
                 }
@@ -239,6 +240,7 @@ impl BudgetCharge {
         adjustment: Adjustment<'_>,
         origin: Origin,
         is_copy: bool,
+        level: Level,
     ) -> (u64, u64) {
         let (charge, now) = (&self.charge, entry.now);
         let age_us = now.since_us(origin.at);
@@ -255,8 +257,11 @@ impl BudgetCharge {
         if actual > self.counted && limit.spec.true_up != TrueUp::None {
             let excess = actual - self.counted;
             // A copy has no cap on debt, because the global budget must learn the whole amount.
-            let debited =
-                if is_copy { limit.charge(excess, now).amount } else { limit.debit(excess, now) };
+            let debited = if is_copy {
+                limit.charge(excess, now).amount
+            } else {
+                limit.debit(excess, now, level)
+            };
             (self.counted, self.dropped) = (actual, self.dropped + (excess - debited));
             entry.buckets.extend(limit.bucket_change(UsageChange::Charged(debited)));
             return (0, debited);

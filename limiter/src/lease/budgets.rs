@@ -137,7 +137,7 @@ impl State {
         seq: LeaseSeq,
         quote: Quote,
     ) -> Result<(), InvariantViolation> {
-        let record = self.records.lease(seq)?;
+        let (record, level) = (self.records.lease(seq)?, self.level());
         let (lease, load) = (record.id(seq), record.load.clone());
         let resource = self.records.resource(record.resource)?;
         let mut bill = Box::new(Bill {
@@ -162,7 +162,7 @@ impl State {
                 let counted = amounts.units(&limit.spec.cost).unwrap_or(0);
                 let charge = if is_over && !is_copy {
                     // A debit has no mark of its own, so it takes that of an empty charge after it.
-                    let amount = limit.debit(counted, entry.now);
+                    let amount = limit.debit(counted, entry.now, level);
                     Charge { amount, ..limit.charge(0, entry.now) }
                 } else {
                     limit.charge(counted, entry.now)

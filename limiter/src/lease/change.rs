@@ -12,6 +12,7 @@ use crate::state::calendar::Periods;
 use crate::state::resource::{Resource, ResourceRecord, Role};
 use crate::state::respec::held_cost;
 use crate::state::store::records::RecordKey;
+use crate::state::templates::Own;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -50,12 +51,13 @@ impl State {
         Ok(id)
     }
 
-    /// Gives a resource that is not an instance a new version.
+    /// Gives a resource that is not an instance a new spec, with the next version by default.
     pub(crate) fn replace_spec(
         &mut self,
         entry: &mut Entry,
         id: ResourceId,
         spec: Arc<ResourceSpec>,
+        version: Option<u64>,
     ) -> Result<(), InvariantViolation> {
         let before = self.records.resource(id)?.spec.clone();
         self.add_calendars(&spec);
@@ -64,7 +66,7 @@ impl State {
         self.convert(id, spec, entry.now, &periods)?;
 
         let record = self.records.edit_resource(id)?;
-        record.version += 1;
+        record.version = version.unwrap_or(record.version + 1);
         record.effective_index = entry.index;
         let version = record.version;
         entry.emit(self.records.resource(id)?, EventKind::LimitsChanged { version });
@@ -119,6 +121,20 @@ impl State {
         let record = self.records.edit_resource(id)?;
         record.edit_sharing(|sharing| sharing.role = role);
         self.indexes.add_role(id, record);
+        Ok(())
+    }
+
+    /// Replaces the own fields of a resource, but not its spec.
+    pub(crate) fn set_own(
+        &mut self,
+        id: ResourceId,
+        own: Option<Own>,
+    ) -> Result<(), InvariantViolation> {
+        let own = own.map(|own| Own { definition: self.definitions.share(own.definition), ..own });
+        let record = self.records.edit_resource(id)?;
+        self.indexes.own.remove(id, record);
+        record.edit_sharing(|sharing| sharing.own = own.map(Box::new));
+        self.indexes.own.add(id, record);
         Ok(())
     }
 

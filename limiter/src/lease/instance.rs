@@ -1,6 +1,8 @@
 //! The life of an instance: it is created for a request, follows its template, and is evicted once
 //! it equals a new one. `state/templates/mod.rs` explains how changes reach it.
 
+use std::sync::Arc;
+
 use crate::caps;
 use crate::model::event::EventKind;
 use crate::model::ids::ResourceId;
@@ -10,7 +12,8 @@ use crate::model::time::LogTime;
 use crate::state::calendar::Periods;
 use crate::state::feedback::pause::INDEFINITE;
 use crate::state::resource::{ResourceRecord, Role};
-use crate::state::templates::Instance;
+use crate::state::templates::inherit::Followed;
+use crate::state::templates::{Instance, TemplateChange};
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -74,7 +77,13 @@ impl State {
         {
             let change = change.clone();
             has_changed = true;
-            let event = if let Some(spec) = &change.spec {
+            let followed = self.follow_succession(self.records.resource(id)?, number, &change);
+            let event = if let Some(followed) = followed {
+                if !self.succeed(id, followed, &change)? {
+                    continue;
+                }
+                EventKind::LimitsChanged { version: change.version }
+            } else if let Some(spec) = &change.spec {
                 self.enter_periods(id, Some(&change.periods))?;
                 self.convert(id, spec.clone(), change.at, &change.periods)?;
                 self.indexes.remove_role(id, self.records.resource(id)?);
@@ -92,6 +101,31 @@ impl State {
             }
         }
         Ok(self.enter_periods(id, None)? || has_changed)
+    }
+
+    /// Carries a template change through to a follower. Returns true if its definition has changed.
+    fn succeed(
+        &mut self,
+        id: ResourceId,
+        mut followed: Followed,
+        change: &TemplateChange,
+    ) -> Result<bool, InvariantViolation> {
+        self.enter_periods(id, Some(&change.periods))?;
+        if let Some(spec) = followed.spec.take() {
+            let (before, spec) = (self.records.resource(id)?.spec.clone(), self.specs.share(spec));
+            self.add_calendars(&spec);
+            self.remove_calendars(&before);
+            self.convert(id, spec, change.at, &change.periods)?;
+        }
+        let has_changed = followed.has_changed;
+        if !Arc::ptr_eq(&followed.own.definition, &self.records.resource(id)?.definition()) {
+            followed.own.definition = self.definitions.share(followed.own.definition);
+        }
+        let record = self.records.edit_resource(id)?;
+        self.indexes.own.remove(id, record);
+        followed.label(change, record);
+        self.indexes.own.add(id, record);
+        Ok(has_changed)
     }
 
     /// Moves the fixed windows of a resource to the given periods, or to the current ones. Returns

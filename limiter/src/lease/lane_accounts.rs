@@ -218,7 +218,9 @@ impl State {
         );
         debug_assert!(
             lease.is_fast
-                || resource.ceiling_fit(&resource.parts(lane, now), &lease.load, false).is_by(now),
+                || resource
+                    .ceiling_fit(&resource.parts(lane, now, self.level()), &lease.load, false)
+                    .is_by(now),
             "a ceiling is exceeded"
         );
         let is_reserved = self.reserved_fit(resource.with_id(id), lane, request, now).is_by(now);
@@ -295,6 +297,7 @@ impl State {
         seq: LeaseSeq,
         of: impl Fn(u32) -> Option<Correction>,
     ) {
+        let level = self.level();
         let Some(mut lane) = self.edit_lane(id, seq) else { return };
         let (lease, none, is_level_4) =
             (lane.lease, Share::default(), lane.resource.has_level_4_lanes());
@@ -302,7 +305,7 @@ impl State {
         lane.each_part(|mut limit, is_ceiling| {
             let charges = if is_ceiling { &share.ceilings } else { &share.reserves };
             match (of(limit.counter.id), limit.charge_in(charges)) {
-                (Some(Correction::Debit(units)), _) => _ = limit.debit(units, now),
+                (Some(Correction::Debit(units)), _) => _ = limit.debit(units, now, level),
                 (Some(Correction::Unused(units)), Some(charge)) => {
                     // A reserve that was charged only a part of the load keeps what was used.
                     let uncharged = limit.cost(&lease.load).saturating_sub(charge.amount);

@@ -188,7 +188,7 @@ impl State {
             epoch: clock.epoch,
             listing: lane.listing,
             averages: lane.standing.as_ref().map(|it| it.averages).unwrap_or_default(),
-            parts: lane.parts_under(resource, held, now),
+            parts: lane.parts_under(resource, held, now, self.level()),
             banked_at: now,
             ..Standing::default()
         };

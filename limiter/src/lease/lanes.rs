@@ -107,7 +107,8 @@ impl State {
         {
             let held =
                 |cost: &Cost| HeldCost(held.iter().map(|it| u128::from(it.cost(cost))).sum());
-            let parts = parts::convert(&[], resource, settings, |cost| Some(held(cost)), now);
+            let parts =
+                parts::convert(&[], resource, settings, |cost| Some(held(cost)), now, self.level());
             lane.standing =
                 Some(Box::new(Standing { epoch: *epoch, parts, ..Standing::default() }));
         } else {
@@ -225,7 +226,8 @@ impl State {
             return Err(InvariantViolation::new("the resource of a lane has no lanes"));
         };
         let (is_blocked, is_idle) = (!self.first_fit(resource, lane).is_by(now), lane.is_idle());
-        let is_empty = is_idle && part::empty_fit(&resource.parts(lane, now)).is_by(now);
+        let is_empty =
+            is_idle && part::empty_fit(&resource.parts(lane, now, self.level())).is_by(now);
         let head = lane.queue.head().and_then(|(_, seq)| {
             let lease = self.records.leases.get(seq)?;
             let head = resource

@@ -10,8 +10,8 @@ use crate::model::load::Load;
 use crate::model::spec::{Cost, LimitSpec, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::lanes::LaneRecord;
 use crate::state::lanes::stride::virtual_cost;
+use crate::state::lanes::{LANE_RULES, LaneRecord};
 use crate::state::resource::ResourceRecord;
 use crate::state::violation::InvariantViolation;
 
@@ -47,10 +47,7 @@ impl State {
         self.edit_lanes(id, |resource, lane| {
             for counter in lane.ceilings.iter_mut().chain(&mut lane.reserves) {
                 let whole = resource.counters.iter().find(|whole| whole.id == counter.id);
-                whole
-                    .and_then(Counter::period)
-                    .into_iter()
-                    .for_each(|now| counter.enter_period(now));
+                whole.into_iter().for_each(|whole| counter.follow_period(whole));
             }
         })
     }
@@ -129,12 +126,12 @@ pub(super) fn counters(
         let mut counter = match known.iter().find(|(_, counter)| counter.id == id).cloned() {
             Some((before, mut counter)) => {
                 counter.respec(&before, &spec, now, held);
-                counter.cap_backlog(spec.rule);
+                counter.cap_backlog(&spec, LANE_RULES);
                 counter
             }
             None => Counter { epoch, ..Counter::new(id, &spec, now, held) },
         };
-        whole.counter.period().into_iter().for_each(|period| counter.enter_period(period));
+        counter.follow_period(whole.counter);
         Some(counter)
     }));
     counters

@@ -121,12 +121,13 @@ impl State {
         seq: LeaseSeq,
     ) -> Result<(), InvariantViolation> {
         let Some(deferral) = self.take_deferral(entry, seq)? else { return Ok(()) };
+        let level = self.level();
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let record = changes.edit(lease.resource.key(), &mut resource.record);
         let (mut debited, mut of_lane) = (Vec::new(), deferral.refunded.clone());
         for mut limit in record.limits_mut() {
             let refunded = deferral.refunded.get(&limit.counter.id).copied().unwrap_or(0);
-            let units = limit.debit(refunded, entry.now);
+            let units = limit.debit(refunded, entry.now, level);
             // The meters gave back the whole charge, even if a bucket had drained.
             let drained = limit.cost(&lease.load).saturating_sub(refunded);
             limit.counter.gate.iter_mut().for_each(|gate| gate.debit_meters(drained, entry.now));

@@ -126,7 +126,8 @@ impl State {
         let resource = self.records.resource(id)?;
         debug_assert!(!resource.deleted, "nothing is admitted to a deleted resource");
 
-        if self.level().counts_all_usage() && resource.spec.ignores(&load) {
+        let warns = self.level().counts_all_usage() && !self.level().rejects_uncounted_loads();
+        if warns && resource.spec.ignores(&load) {
             entry.emit(resource, EventKind::UsageWarning);
         }
 
@@ -460,8 +461,12 @@ impl State {
         Ok(())
     }
 
-    /// Drops a held lease of a deleted resource.
+    /// Drops a held lease of a deleted resource. Its budgets keep their charges, so it counts in the
+    /// usage rows like a lease that has expired.
     pub(crate) fn drop_held(&mut self, seq: LeaseSeq) -> Result<(), InvariantViolation> {
+        if self.level().counts_dropped_leases() {
+            self.count_lease(seq, self.records.lease(seq)?.reported(), false)?;
+        }
         self.leave_lane(self.records.lease(seq)?.resource, seq);
         let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
         debug_assert!(

@@ -153,7 +153,7 @@ impl State {
             let counted = main.usage.counted.get(&limit.counter.id).copied().unwrap_or(charged);
 
             if actual > counted && limit.spec.true_up != TrueUp::None {
-                let debited = limit.debit(actual - counted, entry.now);
+                let debited = limit.debit(actual - counted, entry.now, level);
                 limit.list(debited, &mut corrections.debited);
                 if debited > 0 {
                     entry.buckets.extend(limit.bucket_change(UsageChange::Charged(debited)));

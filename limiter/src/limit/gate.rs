@@ -29,6 +29,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::limit::consumers::Consumers;
+use crate::limit::debt::Debt;
+use crate::limit::fixed::Period;
 use crate::limit::pace::Estimate;
 use crate::limit::refill::Refill;
 use crate::limit::usage::{Fit, Usage, bucket_rates, window_rates};
@@ -342,7 +344,7 @@ impl Gate {
     /// Replaces the usage of the mirror and of the meters, which ends any debit.
     pub(super) fn set_used(&mut self, used: u64, now: LogTime) {
         self.clear_mirror(now);
-        self.tallies(now).for_each(|tally| tally.usage.set(tally.rule, used, now));
+        self.tallies(now).for_each(|tally| tally.usage.set(tally.rule, used, Debt::Capped, now));
     }
 
     /// Drops a mirror that allows all that `usage` does. Returns true if the gate is then of no use.
@@ -583,12 +585,14 @@ impl Gate {
         invariants.into_iter().find(|(holds, _)| !holds).map(|(_, problem)| problem)
     }
 
-    pub(super) fn enter_period(&mut self, generation: u64, ends_at: LogTime) {
+    /// Moves the mirror to a period. Only the limit's own counter gets earlier usage back.
+    pub(super) fn enter_period(&mut self, Period { generation, ends_at, .. }: Period) {
         if let Some(Tally { usage: Usage::Fixed(fixed), .. }) = &mut self.mirror {
             if fixed.generation != generation {
                 self.debit_ends = None;
             }
-            fixed.enter(generation, ends_at);
+            fixed.forget_earlier();
+            fixed.enter(Period { generation, ends_at, horizon: None });
         }
     }
 }

@@ -5,7 +5,8 @@
 
 mod bucket;
 pub(crate) mod consumers;
-mod fixed;
+mod debt;
+pub(crate) mod fixed;
 pub(crate) mod gate;
 mod headroom;
 mod observe;
@@ -22,6 +23,8 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use crate::limit::debt::Debt;
+use crate::limit::fixed::{Fixed, Period};
 use crate::limit::gate::{Gate, Origin};
 pub(crate) use crate::limit::usage::{Fit, HeldCost, Usage};
 use crate::limit::usage::{bucket_rates, window_rates};
@@ -134,28 +137,41 @@ impl Counter {
         }
     }
 
+    /// The state of a fixed window.
+    pub fn fixed(&self) -> Option<&Fixed> {
+        if let Usage::Fixed(fixed) = &self.usage { Some(fixed) } else { None }
+    }
+
     /// The period that a fixed window counts, and its estimated end.
     pub fn period(&self) -> Option<(u64, LogTime)> {
-        if let Usage::Fixed(fixed) = self.usage {
-            Some((fixed.generation, fixed.ends_at))
-        } else {
-            None
-        }
+        self.fixed().map(|fixed| (fixed.generation, fixed.ends_at))
     }
 
     /// Moves a fixed window to a period, which resets it unless it is the one being counted.
-    pub fn enter_period(&mut self, (generation, ends_at): (u64, LogTime)) {
+    pub fn enter_period(&mut self, period: Period) {
         if let Usage::Fixed(fixed) = &mut self.usage {
-            fixed.enter(generation, ends_at);
+            fixed.enter(period);
         }
         if let Some(gate) = &mut self.gate {
-            gate.enter_period(generation, ends_at);
+            gate.enter_period(period);
         }
     }
 
-    /// Drops the usage that a token bucket could not have accumulated under `rule`.
-    pub fn cap_backlog(&mut self, rule: Rule) {
-        self.usage.cap_backlog(rule);
+    /// Moves a part of a limit to the period of the whole.
+    pub fn follow_period(&mut self, whole: &Self) {
+        whole.fixed().into_iter().for_each(|whole| self.enter_period(whole.period()));
+    }
+
+    /// The time, possibly past, until which a calendar can bring back usage that does not count now.
+    pub fn returns_until(&self) -> LogTime {
+        self.fixed().map_or(LogTime(0), Fixed::returns_until)
+    }
+
+    /// Drops the usage that a token bucket could not have accumulated under `spec`.
+    pub fn cap_backlog(&mut self, spec: &LimitSpec, level: Level) {
+        if spec.debt(level) == Debt::Capped {
+            self.usage.cap_backlog(spec.rule);
+        }
     }
 }
 
@@ -247,16 +263,17 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         self.gate().map_or(own, |gate| gate.free(now).min(own))
     }
 
-    /// Returns true if nothing is in use.
+    /// Returns true if nothing is in use, and no earlier usage can return.
     pub fn is_empty(&self, now: LogTime) -> bool {
         self.counter.usage.used(self.spec.rule, now) == 0
+            && self.counter.returns_until() <= now
             && self.gate().is_none_or(|gate| gate.is_empty(now))
     }
 
-    /// The time, possibly past, at which a rate limit has nothing in use. For a fixed window it is
-    /// an estimate.
+    /// The time, possibly past, at which a rate limit is empty. For a fixed window it is an
+    /// estimate.
     pub fn empty_at(&self) -> LogTime {
-        let own = self.counter.usage.empty_at(self.spec.rule);
+        let own = self.counter.usage.empty_at(self.spec.rule).max(self.counter.returns_until());
         self.gate().map_or(own, |gate| gate.empty_at().max(own))
     }
 
@@ -408,9 +425,14 @@ impl Limit<'_, &mut Counter> {
 
     /// Charges a rate limit even if the amount does not fit, up to the cap on debt. Returns the
     /// units charged.
-    pub fn debit(&mut self, amount: u64, now: LogTime) -> u64 {
-        self.counter.gate.iter_mut().for_each(|gate| gate.debit(amount, now));
-        self.counter.usage.debit(self.spec.rule, amount, now)
+    pub fn debit(&mut self, amount: u64, now: LogTime, level: Level) -> u64 {
+        let (Counter { usage, gate, .. }, rule) = (&mut *self.counter, self.spec.rule);
+        gate.iter_mut().for_each(|gate| gate.debit(amount, now));
+        if self.spec.debt(level) == Debt::Full && rule.is_rate() {
+            usage.charge(rule, amount, now);
+            return amount;
+        }
+        usage.debit(rule, amount, now)
     }
 
     /// Frees the concurrency that a lease with this load holds. Rate limits are unaffected.

@@ -17,8 +17,9 @@ use crate::caps;
 use crate::limit::bucket::BucketRates;
 use crate::limit::gate::Gate;
 use crate::limit::usage::{bucket_rates, window_rates};
-use crate::limit::{Counter, Fit, HeldCost, Limit, Usage};
+use crate::limit::{Counter, Debt, Fit, HeldCost, Limit, Usage};
 use crate::model::feedback::FeedbackSpec;
+use crate::model::level::Level;
 use crate::model::name::ZoneName;
 use crate::model::numbers;
 use crate::model::spec::{LimitSpec, Rule};
@@ -89,6 +90,7 @@ impl Part {
         whole: &Counter,
         held: Option<HeldCost>,
         now: LogTime,
+        level: Level,
     ) {
         if (self.rule, self.kind) != (spec.rule, kind) {
             // Only a fixed window has a time zone, and only its presence matters here.
@@ -96,7 +98,7 @@ impl Part {
             let time_zone = is_fixed.then(|| spec.time_zone.clone().unwrap_or(ZoneName::UTC));
             let before = LimitSpec { rule: self.rule, time_zone, ..spec.clone() };
             self.counter.respec(&before, spec, now, |_| HeldCost(0));
-            self.counter.cap_backlog(spec.rule);
+            self.counter.cap_backlog(spec, level);
             self.banked_us = 0;
         }
         match (&mut self.counter.usage, held) {
@@ -106,13 +108,13 @@ impl Part {
             }
             _ => {}
         }
-        whole.period().into_iter().for_each(|period| self.counter.enter_period(period));
+        self.counter.follow_period(whole);
         (self.kind, self.rule, self.whole_epoch) = (kind, spec.rule, whole.epoch);
     }
 
     /// Replaces the usage, and drops the bank.
-    pub fn set_used(&mut self, used: u64, now: LogTime) {
-        self.counter.set_used(self.rule, used, now);
+    pub fn set_used(&mut self, used: u64, debt: Debt, now: LogTime) {
+        self.counter.set_used(self.rule, used, debt, now);
         self.banked_us = 0;
     }
 
@@ -146,9 +148,11 @@ impl Part {
     }
 }
 
-/// The time at which none of some parts has anything in use.
+/// The time at which none of some parts has anything in use, or can get any usage back.
 pub(crate) fn empty_fit(parts: &[Part]) -> Fit {
-    let fit = |part: &Part| part.counter.usage.fit(part.rule, part.rule.capacity(), 0);
+    let fit = |Part { counter, rule, .. }: &Part| {
+        counter.usage.fit(*rule, rule.capacity(), 0).max(Fit::At(counter.returns_until()))
+    };
     parts.iter().map(fit).fold(Fit::ALWAYS, Ord::max)
 }
 

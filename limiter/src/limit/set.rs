@@ -1,6 +1,6 @@
 //! Replaces the usage of a rate limit or of a lane's part of it, for an administrator.
 
-use crate::limit::{Counter, Usage};
+use crate::limit::{Counter, Debt, Usage};
 use crate::model::numbers::scale;
 use crate::model::spec::Rule;
 use crate::model::time::LogTime;
@@ -12,8 +12,8 @@ const EPOCH_STEP: u32 = 1 << 16;
 impl Counter {
     /// Counts exactly `used` units, as of now. Earlier charges can no longer be refunded, and the
     /// debits from observations end. The pace stays.
-    pub fn set_used(&mut self, rule: Rule, used: u64, now: LogTime) {
-        self.usage.set(rule, used, now);
+    pub fn set_used(&mut self, rule: Rule, used: u64, debt: Debt, now: LogTime) {
+        self.usage.set(rule, used, debt, now);
         self.epoch = self.epoch.wrapping_add(EPOCH_STEP);
         self.gate.iter_mut().for_each(|gate| gate.set_used(used, now));
         self.gate.take_if(|gate| gate.tidy(&self.usage, now));
@@ -35,7 +35,7 @@ impl Counter {
         match &mut self.usage {
             _ if used <= most => {}
             Usage::Window(window) => window.map_units(|units| scale(units, most, used)),
-            Usage::Fixed(fixed) => fixed.used = most,
+            Usage::Fixed(fixed) => fixed.set(most),
             usage @ (Usage::Bucket(_) | Usage::Concurrency(_)) => {
                 usage.refill(rule, used - most, now);
             }
@@ -45,12 +45,14 @@ impl Counter {
 
 impl Usage {
     /// Replaces the usage. A fixed window stays in its period.
-    pub(super) fn set(&mut self, rule: Rule, used: u64, now: LogTime) {
+    pub(super) fn set(&mut self, rule: Rule, used: u64, debt: Debt, now: LogTime) {
         match self {
-            Self::Fixed(fixed) => fixed.used = used,
+            Self::Fixed(fixed) => fixed.set(used),
             Self::Bucket(_) | Self::Window(_) => *self = Self::holding(rule, used, now),
             Self::Concurrency(_) => {}
         }
-        self.cap_backlog(rule);
+        if debt == Debt::Capped {
+            self.cap_backlog(rule);
+        }
     }
 }

@@ -74,7 +74,7 @@ impl Usage {
             Rule::SlidingWindow { .. } => {
                 Self::Window(Window::holding(window_rates(rule), used, now))
             }
-            Rule::FixedWindow { .. } => Self::Fixed(Fixed { used, ..Fixed::default() }),
+            Rule::FixedWindow { .. } => Self::Fixed(Fixed::holding(used)),
             Rule::Concurrency { .. } => Self::Concurrency(HeldCost(0)),
         }
     }

@@ -3,21 +3,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::de::{Error, SeqAccess};
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::model::api_key::{ApiKey, KeyId, SecretDigest};
 use crate::model::block::{Adopt, SyncBlocks};
 use crate::model::calendar::BeginPeriod;
+use crate::model::condition::{BudgetScope, Condition};
 use crate::model::copies::{BudgetView, ChargeBudgets, SyncBudgets, validate_views};
 use crate::model::daily::{DeleteUsage, RegionRemoval};
+use crate::model::edit::Edit;
 use crate::model::feedback::Feedback;
 use crate::model::lease_id::LeaseId;
 use crate::model::level::{
     LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_COUNTED_WINDOW, LEVEL_DELETE_USAGE,
-    LEVEL_ENDINGS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS,
-    LEVEL_REMOVALS, LEVEL_RESTORES, LEVEL_SHARING,
+    LEVEL_EDITS, LEVEL_ENDINGS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST,
+    LEVEL_KEYS, LEVEL_REMOVALS, LEVEL_RESTORES, LEVEL_SHARING,
 };
 use crate::model::load::Load;
 use crate::model::name::{
@@ -27,7 +28,7 @@ use crate::model::numbers::{Bounds, Metadata, OutOfBounds, Priority, TtlMs, Wait
 use crate::model::patch::{Patch, ResourcePatch};
 use crate::model::recovery::{LostNode, RegionRestore};
 use crate::model::spec::ResourceSpec;
-use crate::model::stored::{Anchor, Extensible, next, stored};
+use crate::model::stored::{Extensible, stored};
 
 /// A command. Applying it always yields an [`crate::Outcome`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +95,8 @@ pub enum Command {
     RecordLostNode(LostNode),
     /// Records that a region has returned from a backup.
     RecordRestore(Box<RegionRestore>),
+    /// Puts, patches or deletes a definition. It replaces the commands above from level 10.
+    Edit(Box<Edit>),
 }
 
 impl Command {
@@ -126,6 +129,7 @@ impl Command {
             Self::RecordLostNode(node) => node.validate(),
             Self::RecordRestore(restore) => restore.validate(),
             Self::Resume(_)
+            | Self::Edit(_)
             | Self::DeleteUsage(_)
             | Self::RecordRemoval(_)
             | Self::Adopt(_)
@@ -172,6 +176,7 @@ impl Command {
             Self::DeleteUsage(_) => LEVEL_DELETE_USAGE,
             Self::RecordRemoval(_) => LEVEL_REMOVALS,
             Self::RecordLostNode(_) | Self::RecordRestore(_) => LEVEL_RESTORES,
+            Self::Edit(_) => LEVEL_EDITS,
             Self::Keepalive(_)
             | Self::Tick
             | Self::Unclaim(_)
@@ -213,6 +218,7 @@ impl Command {
                 level_of_names(patterns.map(NamePattern::as_str))
             }
             Self::ChangeKey(_)
+            | Self::Edit(_)
             | Self::DeleteResource(_)
             | Self::Unclaim(_)
             | Self::Fence(_)
@@ -253,6 +259,7 @@ impl Command {
             Self::Pause(pause) => Some(&pause.resource),
             Self::Resume(resume) => Some(&resume.resource),
             Self::SetUsage(set) => Some(&set.resource),
+            Self::Edit(edit) => Some(&edit.resource),
             Self::Release(_)
             | Self::SyncBlocks(_)
             | Self::Adopt(_)
@@ -293,32 +300,6 @@ fn validate_billed(billed: &Load) -> Result<(), OutOfBounds> {
     billed.validate().map_err(|bad| OutOfBounds(format!("billed: {bad}")))
 }
 
-/// The precondition of a change.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Condition {
-    /// No precondition.
-    #[default]
-    Any,
-    /// The resource must not exist (`If-None-Match: *`).
-    Absent,
-    /// The resource must exist (`If-Match: *`).
-    Present,
-    /// The resource must have this version (`If-Match: "7"`).
-    Version(u64),
-}
-
-impl<'de> Anchor<'de> for Condition {
-    fn finish<A: SeqAccess<'de>>(tag: u64, rest: &mut A) -> Result<Self, A::Error> {
-        match tag {
-            0 => Ok(Self::Any),
-            1 => Ok(Self::Absent),
-            2 => Ok(Self::Present),
-            3 => next(rest).map(Self::Version),
-            _ => Err(Error::custom("invalid condition tag")),
-        }
-    }
-}
-
 /// Creates or replaces a resource or a template.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutResource {
@@ -334,10 +315,6 @@ pub struct PutResource {
     pub pattern: Option<NamePattern>,
 }
 stored!(PutResource: [request, resource, spec] condition [] { 1: pattern since LEVEL_SHARING });
-
-/// The patterns of the names that the author of a change may administer; `None` for all. A retry may
-/// have another scope.
-pub type BudgetScope = Option<Vec<NamePattern>>;
 
 /// Changes a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]

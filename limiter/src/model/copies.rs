@@ -8,7 +8,7 @@ use crate::caps;
 use crate::model::calendar::Calendar;
 use crate::model::name::{LimitName, Placement, ResourceName};
 use crate::model::numbers::OutOfBounds;
-use crate::model::spec::{Cost, ResourceSpec};
+use crate::model::spec::{Cost, LimitSpec, ResourceSpec};
 use crate::model::time::LogTime;
 
 /// A global budget, as a node has read it from its replica of the global group.
@@ -95,6 +95,13 @@ pub struct Amount {
     pub period: Option<i64>,
     /// The charges, less the refunds.
     pub units: i128,
+}
+
+impl Amount {
+    /// Returns true if the limit has the amount's cost and calendar.
+    pub(crate) fn counts_in(&self, limit: &LimitSpec) -> bool {
+        limit.cost == self.cost && limit.calendar().as_ref() == Some(&self.calendar)
+    }
 }
 
 /// Checks the number of views, and that each has a spec that can be copied.

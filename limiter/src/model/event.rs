@@ -329,7 +329,7 @@ impl Rejection {
             | Refusal::TooManyLanes
             | Refusal::NoLaneSpace { .. } => Self::QueueFull,
             Refusal::LoadExceedsCapacity { .. } => Self::LoadExceedsCapacity,
-            Refusal::DimensionNeeded { .. } => Self::DimensionNeeded,
+            Refusal::DimensionNeeded { .. } | Refusal::Uncounted(_) => Self::DimensionNeeded,
             Refusal::TooManyLeases => Self::TooManyLeases,
             Refusal::ResourceDeleted => Self::ResourceDeleted,
             Refusal::Paused { .. } => Self::Paused,
@@ -370,6 +370,8 @@ impl Rejection {
             | Refusal::TooManyInstances
             | Refusal::TemplatesBusy
             | Refusal::BudgetForbidden(_)
+            | Refusal::UsageLoss(_)
+            | Refusal::Unreviewed
             | Refusal::IsInstance { .. }
             | Refusal::MemberNotFound(_)
             | Refusal::Internal(_) => return None,

@@ -15,6 +15,7 @@
 //! | 7 | A global leader that moves; regional copies of global budgets; deleting usage; a price per request that needs no other price; headers that outweigh rejections |
 //! | 8 | Spare instances for small templates; a record of removed regions |
 //! | 9 | Regional copies that return from a wrong clock; restoring one region |
+//! | 10 | Definitions that follow their templates; plans; lasting usage that is discarded only on request, and survives a rename; spend without a cap on debt; usage that returns with its period; rows for the leases of a deleted resource; rejecting uncounted loads; a record of whole restores |
 
 use serde::{Deserialize, Serialize};
 
@@ -70,8 +71,10 @@ pub const LEVEL_REMOVALS: u32 = 8;
 pub const LEVEL_RECOVERY: u32 = 9;
 /// Adds restoring one region into a running cluster.
 pub const LEVEL_RESTORES: u32 = 9;
+/// Adds definitions that follow their templates, plans, and usage that is discarded only on request.
+pub const LEVEL_EDITS: u32 = 10;
 /// The highest level that this version supports.
-pub const LEVEL_MAX: u32 = LEVEL_RECOVERY;
+pub const LEVEL_MAX: u32 = LEVEL_EDITS;
 
 /// The feature level of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -177,6 +180,18 @@ rules! {
     corrects_predictions since 9;
     /// A region's removal does not replace an earlier one, because a restore can undo it.
     keeps_earlier_removals since 9;
+    /// A renamed limit with lasting usage keeps its counter.
+    keeps_renamed_counters since 10;
+    /// No cap on debt applies to a limit on `spend`, and its usage can be set above its quota.
+    counts_spend_in_full since 10;
+    /// A calendar that returns to a period counts the usage of that period again.
+    restores_periods since 10;
+    /// The held leases of a deleted resource count in the usage rows, as if they had expired.
+    counts_dropped_leases since 10;
+    /// A load with dimensions is rejected if no limit, price or budget counts any of them.
+    rejects_uncounted_loads since 10;
+    /// A restore of the whole cluster is recorded, so that usage reports show its gap.
+    records_whole_restores since 10;
 }
 
 /// The record of the feature level. Absent until the level is first raised.

@@ -56,6 +56,20 @@ pub enum BadLoad {
     TooManyDimensions,
 }
 
+/// A load of which no limit counts any dimension.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error(
+    "no limit counts any dimension in load ({}). The limits count: {}",
+    .given.join(", "),
+    .counted.join(", ")
+)]
+pub struct Uncounted {
+    /// The dimensions of the load.
+    pub given: Vec<String>,
+    /// The dimensions that the limits count.
+    pub counted: Vec<String>,
+}
+
 impl Load {
     /// Checks the documented bounds.
     ///

@@ -211,6 +211,9 @@ impl ZoneName {
 }
 
 impl NamePattern {
+    /// The pattern that matches every name.
+    pub const ALL: Self = Self(arcstr::literal!("*"));
+
     /// Returns true if the pattern matches a name. O(pattern length x name length).
     #[must_use]
     pub fn covers(&self, name: &str) -> bool {

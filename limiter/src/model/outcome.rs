@@ -8,13 +8,16 @@ use serde::{Deserialize, Serialize};
 use crate::caps;
 use crate::model::api_key::ApiKey;
 use crate::model::budget::{Ineligible, Unpriced};
+use crate::model::condition::Condition;
 use crate::model::daily::DeletedUsage;
+use crate::model::definition::Definition;
+use crate::model::edit::Loss;
 use crate::model::feedback::{PaceCause, PauseCause, PauseView};
 use crate::model::lease_id::LeaseId;
 use crate::model::level::{
-    LEVEL_BUDGETS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING,
+    LEVEL_BUDGETS, LEVEL_EDITS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING,
 };
-use crate::model::load::Load;
+use crate::model::load::{Load, Uncounted};
 use crate::model::name::{BudgetEntry, LaneName, LimitName, NamePattern, Placement, ResourceName};
 use crate::model::numbers::{Metadata, OutOfBounds};
 use crate::model::spec::{Cost, InvalidResource, ResourceSpec};
@@ -232,6 +235,15 @@ pub enum Refusal {
     /// A change would add or remove a budget outside its scope.
     #[error("the change would add or remove the budget {0}, which is outside its scope")]
     BudgetForbidden(BudgetEntry),
+    /// An edit would discard lasting usage, or the pause of an instance.
+    #[error("the change would discard the usage of {}", .0.resource)]
+    UsageLoss(Box<Loss>),
+    /// The sender must review the change against the present state, and propose it again.
+    #[error("other changes have interfered with this one")]
+    Unreviewed,
+    /// No limit counts any dimension of the load, so nothing would bound such requests.
+    #[error(transparent)]
+    Uncounted(Box<Uncounted>),
 }
 
 impl Refusal {
@@ -290,6 +302,19 @@ impl BudgetFault {
                 caps::RESOURCE_NAME_LEN_MAX
             )),
         }
+    }
+}
+
+impl Condition {
+    /// Checks the precondition against the version of a definition, if that exists.
+    pub(crate) fn check(self, version: Option<u64>) -> Result<(), Refusal> {
+        let holds = match self {
+            Self::Any => true,
+            Self::Absent => version.is_none(),
+            Self::Present => version.is_some(),
+            Self::Version(wanted) => version == Some(wanted),
+        };
+        if holds { Ok(()) } else { Err(Refusal::VersionConflict { version }) }
     }
 }
 
@@ -374,7 +399,7 @@ pub struct ResourceView {
     pub name: ResourceName,
     /// The spec.
     pub spec: Arc<ResourceSpec>,
-    /// The version, which starts at 1 and increases with each change of the spec.
+    /// The version, which increases with each change of the definition.
     pub version: u64,
     /// The log index from which this version is in effect.
     pub effective_index: u64,
@@ -384,19 +409,47 @@ pub struct ResourceView {
     pub template: Option<ResourceName>,
     /// The `match` of a template, or of the template of an instance.
     pub pattern: Option<NamePattern>,
+    /// The origin of the spec, unless the resource is an instance or was stored below level 10.
+    pub lineage: Option<Lineage>,
 }
 stored!(ResourceView: [name, spec] version [effective_index] {
     1: paused since LEVEL_FEEDBACK,
     2: template since LEVEL_SHARING,
     3: pattern since LEVEL_SHARING,
+    4: lineage since LEVEL_EDITS,
 });
+
+impl ResourceView {
+    /// The template that the resource follows as its plan.
+    #[must_use]
+    pub fn plan(&self) -> Option<&ResourceName> {
+        self.lineage.as_ref()?.plan.as_ref()
+    }
+
+    /// The names that an edit of this template can affect. Any name can have a plan.
+    #[must_use]
+    pub fn reach(&self) -> NamePattern {
+        self.pattern.clone().unwrap_or(NamePattern::ALL)
+    }
+}
+
+/// The own fields of a definition, and the templates that supply the others.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lineage {
+    /// The own fields.
+    pub own: Arc<Definition>,
+    /// The template that the resource follows as its plan.
+    pub plan: Option<ResourceName>,
+    /// The template with the longest matching prefix.
+    pub above: Option<ResourceName>,
+}
 
 /// A filter for lists of resources.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceFilter {
     /// The start of the names.
     pub prefix: String,
-    /// The template whose instances are listed.
+    /// The template whose instances are listed, along with the resources that have it as their plan.
     pub template: Option<ResourceName>,
     /// If true, instances are left out.
     pub no_instances: bool,

@@ -42,7 +42,23 @@ impl<'de, T: Deserialize<'de>> Anchor<'de> for Patch<T> {
     }
 }
 
+/// A field that follows nothing: `None` is its default.
+impl<T> From<Option<T>> for Patch<T> {
+    fn from(value: Option<T>) -> Self {
+        value.map_or(Self::Reset, Self::Set)
+    }
+}
+
 impl<T: Clone> Patch<T> {
+    /// The value that is set, if any.
+    pub fn value(&self) -> Option<&T> {
+        if let Self::Set(value) = self { Some(value) } else { None }
+    }
+
+    pub(crate) fn or(&self, default: T) -> T {
+        self.value().cloned().unwrap_or(default)
+    }
+
     fn apply(&self, field: &mut Option<T>) {
         match self {
             Self::Keep => {}
@@ -203,7 +219,7 @@ impl ResourcePatch {
 }
 
 impl LimitDraft {
-    fn patched(mut self, patch: &LimitPatch) -> Self {
+    pub(crate) fn patched(mut self, patch: &LimitPatch) -> Self {
         // A limit that changes its kind keeps its quota and cost, and drops the old kind's
         // settings.
         if let Patch::Set(Kind::Concurrency) = patch.kind {

@@ -3,8 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
-use crate::model::name::{Placement, ResourceName};
+use crate::model::daily::{UsageFilter, UsagePeriod, month_of};
+use crate::model::name::{BadName, Placement, ResourceName};
 use crate::model::numbers::OutOfBounds;
+
+/// The placement that stands for the whole cluster, because its group is never restored alone.
+const WHOLE_CLUSTER: &str = "global";
 
 /// A node that was removed from the cluster without its region's consent. Its data directory may
 /// still exist, and it may return.
@@ -18,7 +22,7 @@ pub struct LostNode {
     pub peer: String,
 }
 
-/// A region that has returned from a backup.
+/// A region that has returned from a backup, or from level 10 the whole cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionRestore {
     /// The region.
@@ -71,6 +75,31 @@ impl LostNode {
 }
 
 impl RegionRestore {
+    /// Describes a restore of the whole cluster.
+    ///
+    /// # Errors
+    /// Never, because its placement is a valid name.
+    pub fn of_cluster(backup_day: i32, day: i32) -> Result<Self, BadName> {
+        let (region, (dropped, missing)) = (Placement::new(WHOLE_CLUSTER)?, Default::default());
+        Ok(Self { region, node: 0, backup_day, day, dropped, missing })
+    }
+
+    /// Returns true if the whole cluster was restored.
+    #[must_use]
+    pub fn is_of_cluster(&self) -> bool {
+        self.region.as_str() == WHOLE_CLUSTER
+    }
+
+    /// Returns true if the restore may have lost usage in the days of a query.
+    #[must_use]
+    pub fn touches(&self, period: UsagePeriod, filter: &UsageFilter) -> bool {
+        let (from, to) = match period {
+            UsagePeriod::Month => (month_of(filter.from).0, month_of(filter.to).1),
+            UsagePeriod::Day | UsagePeriod::Auto => (filter.from, filter.to),
+        };
+        self.day >= from && self.backup_day <= to
+    }
+
     pub(crate) fn validate(&self) -> Result<(), OutOfBounds> {
         let max = caps::SAMPLE_NAMES_MAX;
         if self.dropped.first.len().max(self.missing.first.len()) > max {

@@ -13,9 +13,9 @@ use crate::model::calendar::{Calendar, CalendarPeriod};
 use crate::model::feedback::FeedbackSpec;
 use crate::model::lane::{self, LaneSpec};
 use crate::model::level::{
-    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING, Level,
+    LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_EDITS, LEVEL_FAST, LEVEL_FEEDBACK,
+    LEVEL_SHARING, Level,
 };
-use crate::model::load::Load;
 use crate::model::name::{BudgetEntry, LaneKey, LaneName, LimitName, NamePattern, ZoneName};
 use crate::model::numbers::Bounds;
 use crate::model::price::{Prices, SPEND};
@@ -48,6 +48,8 @@ pub struct ResourceSpec {
     pub fail_fast: bool,
     /// Regional resources may use this global budget, through a copy in their region.
     pub regional_copies: bool,
+    /// No one has set `queue.max_wait_ms`, so it applies only to requests without a timeout.
+    pub uncapped_waits: bool,
 }
 stored!(ResourceSpec: [] limits [queue, lease] {
     1: feedback since LEVEL_FEEDBACK,
@@ -59,6 +61,7 @@ stored!(ResourceSpec: [] limits [queue, lease] {
     7: usage_days since LEVEL_BUDGETS,
     8: fail_fast since LEVEL_BUDGETS,
     9: regional_copies since LEVEL_COPIES,
+    10: uncapped_waits since LEVEL_EDITS,
 });
 
 /// The way in which a resource grants leases.
@@ -97,6 +100,15 @@ impl LimitSpec {
     pub fn calendar(&self) -> Option<Calendar> {
         let Rule::FixedWindow { period, .. } = self.rule else { return None };
         Some(Calendar { period, zone: self.time_zone.clone()? })
+    }
+
+    /// Returns true for a bucket that stays within its quota only while the resource is adaptive.
+    #[must_use]
+    pub fn relies_on_pace(&self) -> bool {
+        let Rule::TokenBucket { quota, window_ms, .. } = self.rule else { return false };
+        window_ms <= caps::PACED_WINDOW_MS_MAX
+            && quota < caps::OPEN_QUOTA
+            && self.rule.capacity() >= quota
     }
 
     /// The largest cost that can ever be granted.
@@ -586,6 +598,13 @@ impl ResourceSpec {
         Err(InvalidResource::new("grants", format!("cannot be fast while {obstacle}")))
     }
 
+    /// The longest wait of a request that asks for `wait_ms`. The largest value means no timeout.
+    #[must_use]
+    pub fn wait_ms(&self, wait_ms: u64) -> u64 {
+        let is_honored = self.uncapped_waits && wait_ms < caps::DURATION_MS_MAX;
+        if is_honored { wait_ms } else { wait_ms.min(self.queue.max_wait_ms) }
+    }
+
     /// The settings that apply to a lane.
     #[must_use]
     pub fn lane(&self, name: &LaneName) -> &LaneSpec {
@@ -628,21 +647,6 @@ impl ResourceSpec {
     pub fn counts(&self, dimension: &str) -> bool {
         let mut counted = self.limits.values().filter_map(|limit| limit.cost.dimension());
         counted.any(|name| name.as_str() == dimension)
-    }
-
-    /// Returns true if the resource has dimension limits, yet no limit counts any part of this
-    /// non-empty map. That usually means a misspelled dimension, unless a price or a budget counts it.
-    #[must_use]
-    pub fn ignores(&self, load: &Load) -> bool {
-        let costs = || self.limits.values().map(|limit| &limit.cost);
-        load.dimensions().next().is_some()
-            && !costs().any(|cost| *cost == Cost::Load)
-            && costs().any(|cost| cost.dimension().is_some())
-            && !self.is_billed()
-            && !load
-                .aliased(|name| self.counts(name))
-                .dimensions()
-                .any(|(name, _)| self.counts(name.as_str()))
     }
 
     /// Validates the resource-wide settings. Its limits are valid by construction.

@@ -6,6 +6,7 @@
 //! | `resource`, `lease` | The two main records |
 //! | `admission` | The terms of a request, whether it fits, and whose turn it is |
 //! | `lanes`, `templates`, `calendar` | Sharing a limit |
+//! | `review` | The result of an edit, and whether it may take effect |
 //! | `bill`, `daily` | The spend and the budgets of a lease; usage by day and month |
 //! | `copies` | Regional copies of global budgets |
 //! | `feedback` | Pauses and the adaptive pace |
@@ -31,6 +32,7 @@ pub(crate) mod names;
 pub(crate) mod recovery;
 pub(crate) mod resource;
 pub(crate) mod respec;
+pub(crate) mod review;
 pub(crate) mod schedule;
 pub(crate) mod store;
 pub(crate) mod stored;
@@ -42,6 +44,7 @@ use std::collections::BTreeMap;
 
 use crate::caps;
 use crate::collections::shared::Shared;
+use crate::model::definition::Definition;
 use crate::model::event::{BucketChange, Event, EventKind, QueueCounts};
 use crate::model::level::{LEVEL_FIRST, Level};
 use crate::model::name::LaneName;
@@ -60,6 +63,8 @@ pub struct State {
     pub(crate) indexes: Indexes,
     /// Recently used specs, for sharing. Not replicated.
     pub(crate) specs: Shared<ResourceSpec>,
+    /// The same for own fields.
+    pub(crate) definitions: Shared<Definition>,
     /// Invariant violations since the process started. Not replicated.
     pub(crate) defects: u64,
 }
@@ -155,6 +160,7 @@ impl State {
             records: Records::new(),
             indexes: Indexes::seeded(seed),
             specs: Shared::default(),
+            definitions: Shared::default(),
             defects: 0,
         }
     }

@@ -8,9 +8,11 @@
 //! | Node 10 records the restore | | 1, 2, 3 | A restored region, on days 19 and 20 |
 //!
 //! A lost node must be silent before its region is restored. A retired node is rejected for good.
+//!
+//! A restore of the whole cluster has no lost nodes, and only adds to the list of restores.
 
 use crate::caps;
-use crate::model::daily::{UsageFilter, UsagePeriod, month_of};
+use crate::model::daily::{UsageFilter, UsagePeriod};
 use crate::model::outcome::Reply;
 use crate::model::recovery::{LostNode, Recovery, RegionRestore};
 use crate::state::State;
@@ -27,6 +29,9 @@ impl State {
     /// Retires the region's lost nodes, and replaces its removal with the restore. A repeat finds no
     /// lost node, and has no effect.
     pub(crate) fn record_restore(&mut self, mut restore: RegionRestore) -> Reply {
+        if restore.is_of_cluster() && self.level().records_whole_restores() {
+            return self.record_whole_restore(restore);
+        }
         if self.lost_nodes(restore.region.as_str()).is_empty() {
             return Reply::Noted;
         }
@@ -50,6 +55,15 @@ impl State {
         Reply::Noted
     }
 
+    /// Every node of a restored cluster may submit the same record.
+    fn record_whole_restore(&mut self, restore: RegionRestore) -> Reply {
+        if !self.restores().contains(&restore) {
+            let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);
+            push(&mut meta.recovery.restores, restore, caps::REMOVALS_MAX);
+        }
+        Reply::Noted
+    }
+
     /// The nodes that a region has lost since its last restore.
     #[must_use]
     pub fn lost_nodes(&self, region: &str) -> Vec<LostNode> {
@@ -63,7 +77,7 @@ impl State {
         &self.records.meta.recovery.retired
     }
 
-    /// The restores of regions, earliest first.
+    /// The restores, earliest first.
     #[must_use]
     pub fn restores(&self) -> &[RegionRestore] {
         &self.records.meta.recovery.restores
@@ -72,12 +86,7 @@ impl State {
     /// The restores that may have lost usage in the days of a query.
     #[must_use]
     pub fn restores_in(&self, period: UsagePeriod, filter: &UsageFilter) -> Vec<RegionRestore> {
-        let (from, to) = match period {
-            UsagePeriod::Month => (month_of(filter.from).0, month_of(filter.to).1),
-            UsagePeriod::Day | UsagePeriod::Auto => (filter.from, filter.to),
-        };
-        let restores = self.restores().iter();
-        restores.filter(|it| it.day >= from && it.backup_day <= to).cloned().collect()
+        self.restores().iter().filter(|it| it.touches(period, filter)).cloned().collect()
     }
 }
 

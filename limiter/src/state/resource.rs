@@ -12,7 +12,7 @@ use crate::limit::gate::Gate;
 use crate::limit::{Counter, Fit, Limit};
 use crate::model::feedback::PauseView;
 use crate::model::ids::{LeaseSeq, ResourceId};
-use crate::model::level::{LEVEL_BLOCK_CAP, Level};
+use crate::model::level::{LEVEL_BLOCK_CAP, LEVEL_EDITS, Level};
 use crate::model::load::Load;
 use crate::model::name::{NamePattern, ResourceName};
 use crate::model::outcome::{Refusal, ResourceView};
@@ -26,7 +26,7 @@ use crate::state::lanes::standing::Fairness;
 use crate::state::lease::{LeaseRecord, Presence};
 use crate::state::store::changes::Tracked;
 use crate::state::stored::resource::StoredResource;
-use crate::state::templates::Instance;
+use crate::state::templates::{Instance, Own};
 
 /// A resource. Its stored form is in `state/stored/`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -46,24 +46,29 @@ pub struct ResourceRecord {
     pub(crate) deleted: bool,
     /// `None` unless the resource has been paused or throttled since its last resume.
     pub(crate) pause: Option<Box<PauseState>>,
-    /// `None` for an ordinary resource without lanes in use or a recall.
+    /// `None` for an ordinary resource without own fields, lanes in use or a recall.
     pub(crate) sharing: Option<Box<Sharing>>,
 }
 
-/// The state of a resource that only templates, instances, copies, lanes and blocks need.
+/// The state of a resource that only templates, instances, copies, lanes, blocks and own fields need.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Sharing {
     pub role: Role,
     pub lanes: Option<LaneClock>,
     /// The end of the last recall that a rejection caused. No block opens until then.
     pub recalled_until: LogTime,
+    /// `None` for an instance, a copy, or a definition from below level 10.
+    pub own: Option<Box<Own>>,
 }
-stored!(Sharing: [role] lanes [] { 1: recalled_until since LEVEL_BLOCK_CAP });
+stored!(Sharing: [role] lanes [] {
+    1: recalled_until since LEVEL_BLOCK_CAP,
+    2: own since LEVEL_EDITS,
+});
 
 /// The origin of the spec of a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Role {
-    /// A resource with a spec of its own.
+    /// A resource with a definition, or a plan.
     #[default]
     Ordinary,
     Template(NamePattern),
@@ -89,7 +94,15 @@ impl ResourceRecord {
         }
     }
 
-    /// The `match`, if the resource is a template.
+    pub(crate) fn own(&self) -> Option<&Own> {
+        self.sharing.as_ref()?.own.as_deref()
+    }
+
+    pub(crate) fn is_plan(&self) -> bool {
+        self.name.is_template() && self.pattern().is_none()
+    }
+
+    /// The `match`, if the resource is a template and not a plan.
     pub(crate) fn pattern(&self) -> Option<&NamePattern> {
         if let Role::Template(pattern) = &self.sharing.as_ref()?.role {
             Some(pattern)
@@ -194,6 +207,7 @@ impl ResourceRecord {
             paused: self.paused(now),
             template: self.instance().map(|instance| instance.template.clone()),
             pattern: self.instance().map(|instance| &instance.pattern).or(self.pattern()).cloned(),
+            lineage: self.own().map(Own::lineage),
         }
     }
 

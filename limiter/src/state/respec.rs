@@ -8,6 +8,7 @@ use crate::limit::{Counter, HeldCost};
 use crate::model::ids::LeaseSeq;
 use crate::model::level::Level;
 use crate::model::name::LimitName;
+use crate::model::renames::old_name;
 use crate::model::spec::{Cost, LimitSpec, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::lease::LeaseRecord;
@@ -23,8 +24,10 @@ impl ResourceRecord {
         level: Level,
         held_cost: &impl Fn(&Cost) -> HeldCost,
     ) -> bool {
-        let mut is_tightened = !spec.lanes.is_empty();
+        let mut is_tightened = !spec.lanes.is_empty()
+            || (level.rejects_uncounted_loads() && spec.counts_only_own_dimensions());
         let before = std::mem::replace(&mut self.spec, spec);
+        let renamed = before.renamed_at(&self.spec, level);
         let counters = std::mem::take(&mut self.counters);
         let mut known: BTreeMap<_, _> = before
             .limits
@@ -35,9 +38,11 @@ impl ResourceRecord {
 
         let mut counter_of = |(name, spec): (&LimitName, &LimitSpec)| {
             // Usage counted under one cost means nothing under another.
-            let carried = known.remove(name).filter(|(before, _)| {
-                before.cost == spec.cost || !spec.rule.is_rate() || !level.bounds_carry_over()
-            });
+            let carried = old_name(&renamed, name).and_then(|name| known.remove(name)).filter(
+                |(before, _)| {
+                    before.cost == spec.cost || !spec.rule.is_rate() || !level.bounds_carry_over()
+                },
+            );
             let Some((before, mut counter)) = carried else {
                 is_tightened = true;
                 self.limits_made += 1;
@@ -46,7 +51,7 @@ impl ResourceRecord {
             is_tightened |= spec.max_cost() < before.max_cost() || spec.cost != before.cost;
             counter.respec(before, spec, now, held_cost);
             if level.bounds_carry_over() {
-                counter.cap_backlog(spec.rule);
+                counter.cap_backlog(spec, level);
             }
             counter
         };

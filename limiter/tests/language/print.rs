@@ -108,6 +108,7 @@ pub fn refusal(refusal: &Refusal) -> String {
         Refusal::DimensionNeeded { limit, dimension } => {
             format!("dimension-needed: {limit} counts {dimension}")
         }
+        Refusal::Uncounted(load) => format!("uncounted: {load}"),
         Refusal::InvalidResource(error) => format!("invalid: {error}"),
         Refusal::VersionConflict { version } => format!("version-conflict: version {version:?}"),
         Refusal::Malformed(text) => format!("malformed: {text}"),
@@ -147,6 +148,8 @@ pub fn refusal(refusal: &Refusal) -> String {
         | Refusal::TooManyInstances
         | Refusal::TemplatesBusy
         | Refusal::BudgetForbidden(_)
+        | Refusal::UsageLoss(_)
+        | Refusal::Unreviewed
         | Refusal::IsInstance { .. }
         | Refusal::MemberNotFound(_) => refusal.to_string(),
         Refusal::NamePast(past) => {

@@ -168,6 +168,7 @@ pub fn rejection_response(refusal: &Refusal) -> Result<Response, String> {
             Box::new(rejection_response(&refusal.fault.refusal())?),
         ),
         Refusal::Unpriced(_) => Response::Unpriced,
+        Refusal::Uncounted(_) => Response::Uncounted,
         // The model has no name claims. `catalog.rs` tests them.
         Refusal::TooManyResources
         | Refusal::TooManyLeases
@@ -187,6 +188,8 @@ pub fn rejection_response(refusal: &Refusal) -> Result<Response, String> {
         | Refusal::TooManyInstances
         | Refusal::TemplatesBusy
         | Refusal::BudgetForbidden(_)
+        | Refusal::UsageLoss(_)
+        | Refusal::Unreviewed
         | Refusal::NamePast(_) => {
             return Err(format!("unexpected: {refusal}"));
         }

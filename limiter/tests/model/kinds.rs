@@ -130,6 +130,11 @@ pub const BILLING_KINDS: &[&str] = &[
     "counted at its settle",
     "row dated",
     "jump undone",
+    "usage returned",
+    "limit renamed",
+    "load uncounted",
+    "dropped lease counted",
+    "spend beyond the cap on debt",
     "row expired",
     "hopeless",
 ];
@@ -170,6 +175,7 @@ pub fn kind_of(response: &Response) -> &'static str {
         Response::TemplateInUse => "template in use",
         Response::NoMember(_) => "no member",
         Response::OneOf(_) => "refused by a pool",
+        Response::Uncounted => "load uncounted",
         Response::Unpriced => "load without a price",
         Response::Budget(_, fault) => match &**fault {
             Response::LimitExceeded(by) if by == &["queue"] => "budget with waiters",

@@ -286,3 +286,9 @@ fn level_7_replays_as_it_did_in_its_release() {
 fn level_8_replays_as_it_did_in_its_release() {
     assert_eq!(sum_of_digests(ratequeue_limiter::LEVEL_REMOVALS), 3_680_918_939_549_489_030);
 }
+
+/// The expected sum of state digests was computed by the rules of release 0.7.0.
+#[test]
+fn level_9_replays_as_it_did_in_its_release() {
+    assert_eq!(sum_of_digests(ratequeue_limiter::LEVEL_RECOVERY), 496_422_018_277_420_974);
+}

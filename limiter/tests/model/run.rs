@@ -252,6 +252,10 @@ pub fn check_becomes_idle(state: &mut State, index: u64) -> Result<(), String> {
             core::Command::BeginPeriod(core::BeginPeriod { calendar, number, remaining_ms: 1 })
         };
         let (due, resets) = (state.next_due(), state.periods().keys().map(begin).collect());
+        if due == Some(LogTime(u64::MAX)) {
+            // An instance has overspent a bucket by more than can ever drain.
+            return Ok(());
+        }
         if due.is_none() && number > 101 {
             let lane = state.to_records().find(|(key, _)| matches!(key, RecordKey::Lane(_)));
             let views = state.resources(Bound::Unbounded, 10);

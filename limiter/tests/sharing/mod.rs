@@ -7,6 +7,7 @@ mod capacity;
 mod copies;
 mod daily;
 mod deletion;
+mod followers;
 mod isolation;
 mod lanes;
 mod many_lanes;

@@ -1,8 +1,8 @@
 //! The record of removed and restored regions.
 
 use ratequeue_limiter::{
-    Command, LEVEL_REMOVALS, LEVEL_RESTORES, LostNode, NameSample, Placement, RegionRemoval,
-    RegionRestore, State, UsageFilter, UsagePeriod, caps,
+    Command, LEVEL_EDITS, LEVEL_REMOVALS, LEVEL_RESTORES, LostNode, NameSample, Placement,
+    RegionRemoval, RegionRestore, State, UsageFilter, UsagePeriod, caps,
 };
 
 use super::{Group, resource};
@@ -106,4 +106,17 @@ fn a_restore_keeps_its_bytes() {
             "0000ffffffffffffffffff010a010202757303703a3101010102617009080a01010172000000000000000000"
         ]
     );
+}
+
+#[test]
+fn a_whole_restore_is_recorded_once_and_only_from_its_level() {
+    let whole =
+        |from, to| Command::RecordRestore(RegionRestore::of_cluster(from, to).unwrap().into());
+    for (level, expected) in [(LEVEL_RESTORES, &[][..]), (LEVEL_EDITS, &[(40, 43), (43, 50)])] {
+        let mut group = Group::empty_at(level);
+        group.apply(vec![whole(40, 43), whole(40, 43), whole(43, 50)]);
+        let state = State::from_records(group.state.to_records()).unwrap();
+        let days: Vec<_> = state.restores().iter().map(|it| (it.backup_day, it.day)).collect();
+        assert_eq!(days, expected, "level {level}");
+    }
 }

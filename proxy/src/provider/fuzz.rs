@@ -4,7 +4,7 @@ use std::time::{Instant, UNIX_EPOCH};
 
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue};
-use ratequeue_api::ReleaseOptions;
+use ratequeue_api::ReleaseRequest;
 use reqwest::Url;
 use serde_json::{from_value, json};
 
@@ -77,7 +77,7 @@ pub fn fuzz(input: &[u8]) {
         let (whole, split) = (read(usize::MAX), read(3));
         assert!(!encoding.is_empty() || whole == split, "chunking changed the result");
         for report in whole.0 {
-            assert!(from_value::<ReleaseOptions>(json!(report)).is_ok(), "invalid: {report:?}");
+            assert!(from_value::<ReleaseRequest>(json!(report)).is_ok(), "invalid: {report:?}");
         }
     }
 }

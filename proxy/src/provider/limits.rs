@@ -14,6 +14,8 @@ pub struct Definition {
     /// Empty until the resource has been read.
     pub limits: Limits,
     pub queue: Queue,
+    /// True if `queue.max_wait_ms` is unset, and so does not shorten the proxy's wait.
+    pub uncapped_waits: bool,
     pub feedback: FeedbackSettings,
     pub budgets: Vec<String>,
     pub shadow_budgets: Vec<String>,
@@ -49,6 +51,11 @@ pub struct Limit {
 }
 
 impl Definition {
+    /// Returns the longest wait, if the resource sets one.
+    pub fn max_wait_ms(&self) -> Option<u64> {
+        self.queue.max_wait_ms.filter(|_| !self.uncapped_waits)
+    }
+
     /// Returns true if budgets or prices need the real usage.
     pub(super) fn is_billed(&self) -> bool {
         !(self.budgets.is_empty() && self.shadow_budgets.is_empty() && self.prices.is_empty())

@@ -111,15 +111,15 @@ impl StateSink {
 #[cfg(test)]
 mod tests {
     use ratequeue_limiter::{
-        Acquire, Command, Condition, FeedbackSpec, Kind, LEVEL_MAX, LaneKey, LaneName, LaneSpec,
-        LimitDraft, LimitName, Load, LogTime, Priority, PutResource, RequestId, ResourceName,
-        ResourceSpec, WaitMs, caps,
+        Acquire, Change, Command, Definition, Edit, FeedbackSpec, Kind, LEVEL_MAX, LaneKey,
+        LaneName, LaneSpec, LimitDraft, LimitName, Load, LogTime, Omitted, Patch, Priority,
+        RequestId, ResourceName, ResourceSpec, WaitMs, caps,
     };
 
     use super::*;
 
-    /// An adaptive resource with as many limits and lanes as are allowed, and the longest names.
-    fn largest_spec() -> ResourceSpec {
+    /// A resource with as many limits as are allowed, and the longest names.
+    fn large_spec(adaptive: bool, lanes: usize) -> ResourceSpec {
         let names = (0..caps::LIMITS_PER_RESOURCE_MAX)
             .map(|nth| LimitName::new(&format!("{nth:a>0$}", caps::LIMIT_NAME_LEN_MAX)).unwrap());
         let (kind, quota, window_ms) = (Some(Kind::Rate), Some(1 << 52), Some(60_000));
@@ -127,25 +127,35 @@ mod tests {
         let capped = names.clone().take(caps::LANE_AMOUNTS_MAX / caps::LANES_CONFIGURED_MAX);
         let lane =
             LaneSpec { max: capped.map(|name| (name, 1 << 50)).collect(), ..LaneSpec::default() };
-        let lanes = (0..caps::LANES_CONFIGURED_MAX).map(|nth| {
+        let lanes = (0..lanes).map(|nth| {
             (LaneKey::new(&format!("{nth:a>0$}", caps::LANE_NAME_LEN_MAX)).unwrap(), lane.clone())
         });
         let limits = names.map(|name| (name, limit.clone())).collect();
         let spec = ResourceSpec::new(limits, Default::default(), Default::default()).unwrap();
-        let feedback = FeedbackSpec { adaptive: true, ..FeedbackSpec::default() };
+        let feedback = FeedbackSpec { adaptive, ..FeedbackSpec::default() };
         spec.with_feedback(feedback).unwrap().with_lanes(lanes.collect()).unwrap()
     }
 
     #[test]
     fn the_largest_resource_fits_its_record_while_it_is_busy() {
-        let (mut state, resource) = (State::at_level(LEVEL_MAX), ResourceName::new("api").unwrap());
-        let put = Command::PutResource(PutResource {
-            request: RequestId::new("put").unwrap(),
-            resource: resource.clone(),
-            spec: largest_spec(),
-            condition: Condition::Any,
-            pattern: None,
+        assert_eq!(lanes_that_fit(false), caps::LANES_CONFIGURED_MAX);
+        assert!(lanes_that_fit(true) >= 28);
+    }
+
+    /// Returns the most lanes that a put accepts, and asserts that the busy resource can be stored.
+    fn lanes_that_fit(adaptive: bool) -> usize {
+        let resource = ResourceName::new("api").unwrap();
+        let accepted = (0..=caps::LANES_CONFIGURED_MAX).rev().find_map(|lanes| {
+            let definition = Definition::from(&large_spec(adaptive, lanes));
+            let (omitted, plan) = (Omitted::Kept, Patch::Keep);
+            let change = Change::Put { pattern: None, definition, omitted, plan };
+            let mut put = Edit::new(RequestId::new("put").unwrap(), resource.clone(), change);
+            put.attempt.claim = 1;
+            let mut state = State::at_level(LEVEL_MAX);
+            let applied = state.apply(1, LogTime(1 << 53), vec![Command::Edit(put.into())]);
+            applied.outcomes.iter().all(Result::is_ok).then_some((state, lanes))
         });
+        let (mut state, lanes) = accepted.unwrap();
         let acquires = (0..200).map(|nth| {
             Command::Acquire(Acquire {
                 request: RequestId::new(&format!("r{nth}")).unwrap(),
@@ -160,12 +170,13 @@ mod tests {
             })
         });
         // At this log time, the number of a window's segment has its longest encoding.
-        for (index, command) in (1..).zip([put].into_iter().chain(acquires)) {
+        for (index, command) in (2..).zip(acquires) {
             let now = LogTime((1 << 53) + index * 500_000);
             state.apply(index, now, vec![command]).outcomes.remove(0).unwrap();
         }
 
         let sizes = state.to_records().map(|(_, record)| encode(&record).unwrap().len());
         assert!(sizes.max().unwrap() > codec::caps::SMALL_RECORD_BYTES_MAX);
+        lanes
     }
 }

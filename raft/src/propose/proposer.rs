@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ratequeue_limiter::{Call, Command, State};
+use ratequeue_limiter::{Call, Change, Command, State};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use crate::caps;
@@ -347,7 +347,9 @@ fn is_retry(command: &Command, state: &State) -> bool {
 /// Returns the free space that a command needs. Commands that free something need the least.
 fn required_space(command: &Command) -> DiskPressure {
     match command {
-        Command::PutResource(_)
+        Command::Edit(edit) if matches!(edit.change, Change::Delete { .. }) => DiskPressure::Low,
+        Command::Edit(_)
+        | Command::PutResource(_)
         | Command::PatchResource(_)
         | Command::Acquire(_)
         | Command::Call(_)

@@ -19,6 +19,7 @@ use crate::cli::output::warn;
 use crate::cli::verify_log::{Stopped, of_data};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
+use crate::node::regions::parse;
 
 const SALVAGE_HINT: &str = ". To back up what is still readable, add --allow-partial";
 
@@ -32,8 +33,10 @@ pub fn back_up(
     let mut manifest = manifest_of(&nodes)?;
     let mut global = rebuild(&nodes, GLOBAL, allow_partial)?;
 
-    // A region without resources has nothing to lose, so it needs no directory.
+    // A region without resources may still have usage rows, and a removed one may still have names.
     let mut names = placements(global.state());
+    let members = global.members();
+    names.extend(members.iter().filter_map(|(id, address)| Some(parse(*id, address)?.region)));
     names.extend(nodes.iter().flat_map(|node| node.stopped.groups.clone()));
     names.remove(GLOBAL);
     let mut regions = BTreeMap::new();

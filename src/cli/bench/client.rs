@@ -100,12 +100,10 @@ impl BenchClient {
             ("/v1/acquire:batch".to_owned(), json_line(&Batch { items: vec![item; BATCH_ITEMS] }))
         } else {
             let waits = call == Call::Wait;
-            let body = AcquireRequest {
-                ttl_ms: (!waits).then_some(TTL_MS),
-                wait_ms: if waits { WAIT_MS } else { 0 },
-                hold_ms: WAIT_MS,
-                ..AcquireRequest::default()
-            };
+            let mut body = AcquireRequest::default();
+            body.ttl_ms = (!waits).then_some(TTL_MS);
+            body.wait_ms = if waits { WAIT_MS } else { 0 };
+            body.hold_ms = WAIT_MS;
             (format!("/v1/resources/{}/acquire", segment(&target.resource)), json_line(&body))
         };
         let mut headers = target.authorization.clone();
@@ -169,7 +167,9 @@ impl RateQueue {
     async fn release(&mut self) -> io::Result<()> {
         let Some(lease) = self.held.take() else { return Ok(()) };
         let path = format!("/v1/leases/{lease}/release");
-        let body = json_line(&ReleaseRequest { used: Some(Load::One(1)) });
+        let mut release = ReleaseRequest::default();
+        release.used = Some(Load::One(1));
+        let body = json_line(&release);
         let request = http::request(&path, &self.target.address, &self.target.authorization, &body);
         success_body(self.connection.call(&request).await?).map(|_released| ())
     }

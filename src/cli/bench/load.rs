@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use hdrhistogram::Histogram;
-use ratequeue_api::resource::{Kind, Limit, Resource};
+use ratequeue_api::config::{Limit, Resource};
+use ratequeue_api::resource::Kind;
 use ratequeue_limiter::ResourceName;
 use ratequeue_tls::Connector;
 use serde::Serialize;
@@ -20,6 +21,7 @@ use tokio::task::JoinSet;
 use super::Call;
 use super::client::{BenchClient, Target};
 use crate::cli::output::{json, print};
+use crate::cli::resource::regions::Regions;
 use crate::cli::{Server, duration, failed};
 use crate::exit::{Exit, Failed};
 use crate::server::signals::Signals;
@@ -112,7 +114,10 @@ impl LoadArgs {
         let is_temporary = self.call.is_ours() && self.resource.is_none();
         if is_temporary {
             let client = self.server.client()?;
-            client.put_resource(&target.resource, &self.resource()).await.map_err(failed)?;
+            let mut resource = self.resource();
+            let regions = Regions::fetch(&client, [&resource]).await.map_err(failed)?;
+            resource.placement = regions.own().map(str::to_owned);
+            client.put_resource(&target.resource, &resource).await.map_err(failed)?;
         }
         let measured = tokio::select! {
             measured = self.measure(&target) => Some(measured),
@@ -166,17 +171,9 @@ impl LoadArgs {
     fn resource(&self) -> Resource {
         let quota =
             if self.call == Call::Wait { u64::from(self.connections).div_ceil(4) } else { QUOTA };
-        let slots = Limit {
-            kind: Kind::Concurrency,
-            algorithm: None,
-            quota,
-            window_ms: None,
-            burst: None,
-            cost: None,
-            true_up: None,
-        };
-        let limits = [("slots".to_owned(), slots)].into();
-        Resource { placement: None, limits, queue: Default::default(), lease: Default::default() }
+        let mut resource = Resource::default();
+        resource.limits.insert("slots".to_owned(), Limit::new(Kind::Concurrency, quota));
+        resource
     }
 
     /// Returns the latencies and the elapsed time.

@@ -8,7 +8,6 @@ use std::process::Command;
 
 use clap::Args;
 use futures::future::join_all;
-use ratequeue_api::ResourceDetail;
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_link::ListenAddress;
 use serde_json::json;
@@ -111,7 +110,7 @@ impl Demo {
     }
 }
 
-/// Creates the budgets and the resources. A model belongs to the region of the node that creates it.
+/// Creates the budgets and the resources.
 async fn define(clients: &[Client]) -> Result<(), ClientError> {
     let Some(first) = clients.first() else { return Ok(()) };
     // `batch` reaches the cap of a minute, which resets soon enough to keep every tenant running.
@@ -126,12 +125,12 @@ async fn define(clients: &[Client]) -> Result<(), ClientError> {
         "placement": GLOBAL,
         "limits": {"rpm": {"kind": "rate", "quota": 500, "window_ms": 60_000, "cost": "one"}},
         "budgets": ["tenant:{lane}"],
-        "prices": {"input": 1_000_000, "output": 0},
+        "prices": {"input": 1_000_000, "output": 0, "cache_read": 1_000_000},
         "usage_days": 35,
     });
-    first.put_resource_as::<ResourceDetail>(SHARED, &shared).await?;
-    for (client, (name, tokens_per_minute)) in clients.iter().zip(MODELS) {
-        client.put_resource_as::<ResourceDetail>(name, &model(tokens_per_minute)).await?;
+    first.put_resource(SHARED, &shared).await?;
+    for (region, (name, tokens_per_minute)) in REGIONS.into_iter().zip(MODELS) {
+        first.put_resource(name, &model(Some(region), tokens_per_minute)).await?;
     }
     Ok(())
 }

@@ -332,6 +332,7 @@ fn adoption(
     reach: Vec<NodeView>,
 ) -> AdoptRequest {
     AdoptRequest {
+        drop_templates: Vec::new(),
         name: file.name.clone(),
         cluster_id: cluster_id.to_owned(),
         node: node.id,

@@ -5,6 +5,7 @@
 //! repeat.
 
 use std::io::IsTerminal;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -13,7 +14,9 @@ use ratequeue_api::client::ClientError;
 use ratequeue_api::cluster::{AdoptRequest, ChangeAnswer, ChangeRequest, NodeView};
 use tokio::sync::OnceCell;
 
-use super::{ClusterArgs, NodeReport, Nodes, Target, check_authenticated, is_formed, save_usage};
+use super::save_usage::{self, Destination};
+use super::{ClusterArgs, NodeReport, Nodes, Target, check_authenticated, is_formed};
+use crate::cli::output::note;
 use crate::cli::{failed, print};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
@@ -28,6 +31,10 @@ pub struct AddNode {
     /// ID of the new node, which must be running and listed in the cluster file
     #[arg(long, value_name = "N")]
     id: u64,
+    /// When the node restores a region, give up this template of the backup and its instances' usage,
+    /// if another region has taken its names (repeatable)
+    #[arg(long, value_name = "NAME")]
+    drop_template: Vec<String>,
     #[command(flatten)]
     file: ClusterArgs,
 }
@@ -35,7 +42,8 @@ pub struct AddNode {
 /// Remove a node
 ///
 /// A region's usage leaves the cluster with its last node. The command first saves it to a new JSON
-/// file in the working directory. If it cannot, it warns and proceeds.
+/// file in the working directory. If it cannot, it fails and removes nothing, unless the region is
+/// unreachable.
 #[derive(Debug, Args)]
 pub struct RemoveNode {
     /// Node ID
@@ -44,6 +52,13 @@ pub struct RemoveNode {
     /// Allow reducing fault tolerance, or removing a lost region together with its resources
     #[arg(long)]
     shrink: bool,
+    /// Save the usage to this new file, or with - to standard output. Fails also if the region is
+    /// unreachable
+    #[arg(long, value_name = "FILE")]
+    save_usage: Option<PathBuf>,
+    /// Remove a region's last node without saving its usage
+    #[arg(long, conflicts_with = "save_usage")]
+    discard_usage: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -72,7 +87,7 @@ impl AddNode {
     pub async fn run(self) -> Result<Exit, Failed> {
         let file = self.file.read()?;
         let nodes = self.file.nodes(&file);
-        let new = adopt(&nodes, &file.name, self.id).await?;
+        let new = adopt(&nodes, &file.name, self.id, self.drop_template).await?;
         change(&nodes, &ChangeRequest::Add { node: new }).await
     }
 }
@@ -82,23 +97,33 @@ impl RemoveNode {
         let nodes = self.target.nodes().await?;
         nodes.region_of(self.id)?;
         let request = ChangeRequest::Remove { node: self.id, shrink: self.shrink };
-        let saved = OnceCell::new();
-        let exit = watch(&nodes, async |leader| {
+        let (to, saved) = (Destination::of(self.save_usage), OnceCell::new());
+        let result = watch(&nodes, async |leader| {
             // Checked before each request, because another command may be removing the other nodes.
-            if let Some(region) = save_usage::region_closed_by(leader, self.id) {
-                saved.get_or_init(|| save_usage::save_or_warn(&nodes, leader, region)).await;
+            if let Some(region) = save_usage::region_closed_by(leader, self.id)
+                && !self.discard_usage
+                && let Err(unsaved) =
+                    saved.get_or_try_init(|| save_usage::save(&nodes, leader, region, &to)).await
+            {
+                return Ok(Err(unsaved));
             }
             let response = leader.client.change_members(&request).await;
             if response.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::BadRequest))
                 && saved.get().into_iter().flatten().any(|path| std::fs::remove_file(path).is_ok())
             {
-                eprintln!("ratequeue: deleted that file again, because the region keeps its usage");
+                note("deleted that file again, because the region keeps its usage");
             }
-            response
+            response.map(Ok)
         })
         .await?;
-        print("Stop the node and remove it from the cluster file.\n");
-        Ok(exit)
+
+        let text = format!("{result}\nStop the node and remove it from the cluster file.\n");
+        if to == Destination::Stdout {
+            eprint!("{text}");
+        } else {
+            print(&text);
+        }
+        Ok(Exit::Done)
     }
 }
 
@@ -111,7 +136,7 @@ impl ReplaceNode {
             let text = "node ids cannot be reused: give the new node a new id and add it to the cluster file";
             return Err(Failed::new(Exit::Usage, text));
         }
-        let new = adopt(&nodes, &file.name, self.with).await?;
+        let new = adopt(&nodes, &file.name, self.with, Vec::new()).await?;
         change(&nodes, &ChangeRequest::Replace { node: self.id, with: new }).await
     }
 }
@@ -124,20 +149,22 @@ impl Rebalance {
 
 /// Requests a change and waits for it to complete.
 async fn change(nodes: &Nodes, request: &ChangeRequest) -> Result<Exit, Failed> {
-    watch(nodes, async |leader| leader.client.change_members(request).await).await
+    let result = watch(nodes, async |leader| leader.client.change_members(request).await.map(Ok));
+    print(&format!("{}\n", result.await?));
+    Ok(Exit::Done)
 }
 
-/// Repeats a request at the global leader until its change is complete.
+/// Repeats a request at the global leader until its change is complete, and returns the result. Only
+/// a [`ClientError`] can be retried.
 async fn watch(
     nodes: &Nodes,
-    request: impl AsyncFn(&NodeReport) -> Result<ChangeAnswer, ClientError>,
-) -> Result<Exit, Failed> {
+    request: impl AsyncFn(&NodeReport) -> Result<Result<ChangeAnswer, Failed>, ClientError>,
+) -> Result<String, Failed> {
     let (mut shown, mut moved) = (String::new(), Instant::now());
     loop {
-        let response = nodes.at_leader(GLOBAL, &request).await?;
+        let response = nodes.at_leader(GLOBAL, &request).await??;
         if response.done {
-            print(&format!("{}\n", response.progress));
-            return Ok(Exit::Done);
+            return Ok(response.progress);
         }
 
         if response.progress != shown {
@@ -161,7 +188,12 @@ async fn watch(
 }
 
 /// Gives a new node the cluster id, so that it can join. It never bootstraps a group itself.
-async fn adopt(nodes: &Nodes, cluster: &str, id: u64) -> Result<NodeView, Failed> {
+async fn adopt(
+    nodes: &Nodes,
+    cluster: &str,
+    id: u64,
+    drop_templates: Vec<String>,
+) -> Result<NodeView, Failed> {
     nodes.region_of(id)?;
     let fail = |text: String| Failed::new(Exit::Failed, text);
     let all = nodes.poll().await?;
@@ -194,6 +226,7 @@ async fn adopt(nodes: &Nodes, cluster: &str, id: u64) -> Result<NodeView, Failed
         region: new.node.region.clone(),
         founding: None,
         reach: Vec::new(),
+        drop_templates,
     };
     let response = new.client.adopt(&request).await.map_err(failed)?;
     if response.cluster_id != cluster_id {

@@ -1,11 +1,12 @@
 //! `ratequeue doctor`: collects a report from every node, which `findings` evaluates.
 
-mod budgets;
+mod definitions;
 mod distant;
 mod faults;
 mod finding;
 mod findings;
 mod health;
+mod overrides;
 mod replication;
 #[cfg(test)]
 mod tests;
@@ -43,14 +44,14 @@ impl Doctor {
     pub async fn run(self) -> Result<Exit, Failed> {
         let polled = self.target.nodes().await?.poll().await?;
         check_authenticated(&polled)?;
-        let (stalled, faults, budgets) = tokio::join!(
+        let (stalled, faults, definitions) = tokio::join!(
             replication::stalled(&polled),
             faults::faults(&polled),
-            budgets::unusable(&polled, &self.target.access)
+            definitions::findings(&polled, &self.target.access)
         );
         let probes = join_all(polled.into_iter().map(probe)).await;
         let mut found = findings(&probes);
-        found.extend(stalled.into_iter().chain(faults).chain(budgets));
+        found.extend(stalled.into_iter().chain(faults).chain(definitions));
         if self.json {
             print(&json(&found));
         } else {

@@ -61,25 +61,6 @@ impl Definitions {
         }
         Ok(warnings)
     }
-
-    /// Names the overrides and templates under a template with copies that have none, if any.
-    pub fn lacking_copies(&self, pattern: &str) -> Option<String> {
-        let (template, prefix) = (self.get(pattern)?, pattern.strip_suffix('*')?);
-        let under = self.iter().filter(|it| it.key.starts_with(prefix) && !it.is_deleted);
-        let lacking: Vec<_> = under.filter(|it| !it.spec.regional_copies).collect();
-        let name = |it: &&Defined| if it.is_template() { it.label() } else { it.name.clone() };
-        let mut names: Vec<_> = lacking.iter().take(WARNINGS_MAX).map(name).collect();
-        let more = lacking.len() - names.len();
-        names.extend((more > 0).then(|| format!("and {more} more")));
-        (!names.is_empty()).then(|| {
-            format!(
-                "The {} has regional_copies, but these overrides do not, so regional resources \
-                 cannot use them: {}. Set regional_copies=true on each.",
-                template.label(),
-                names.join(", ")
-            )
-        })
-    }
 }
 
 /// The reason why a resource cannot use a budget, if any.

@@ -7,25 +7,28 @@ use std::time::Duration;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{ArgGroup, Args, ValueEnum};
 use ratequeue_api::caps::USAGE_DAYS_MAX;
-use ratequeue_api::config::{Grants, RateAlgorithm};
+use ratequeue_api::config::{Algorithm, Grants};
 use ratequeue_api::lane::LaneConfig;
 use ratequeue_api::resource::Kind;
-use ratequeue_api::{LimitConfig, ResourceConfig};
+use ratequeue_api::{Limit, Resource};
 use ratequeue_input::{money, number};
 use ratequeue_limiter::caps::LOAD_MAX;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
+use super::doubts::{self, Doubt};
 use super::presets::{self, PRESETS};
-use super::spend::{
-    NEEDS_BUDGET, parse_budget, parse_price, parse_spend, unit_price, unused_price,
-};
+use super::spend::{self, NEEDS_BUDGET, parse_budget, parse_price, parse_spend};
+use crate::cli::completions::template_names;
 use crate::cli::duration::{self, show};
-use crate::cli::names::name_of;
-use crate::cli::output::warn;
+use crate::cli::names::{name_of, resource_name};
+use crate::document::amounts;
 use crate::document::relaxed::{self, Mismatch, Rules};
 use crate::exit::{Exit, Failed};
 
 const MILLION: u64 = 1_000_000;
+/// The error for a time zone that applies to no limit.
+pub(super) const NEEDS_CALENDAR: &str =
+    "--time-zone needs a calendar limit, such as --calendar 1000/day";
 
 /// Limits and settings.
 #[derive(Debug, Default, Args)]
@@ -55,10 +58,10 @@ pub struct Definition {
     /// Maximum requests in any window, such as 100/1m, whatever their load; adds a limit named
     /// `rate`. For a second window, add --calendar, or list `limits` in a file
     #[arg(long, group = "limits", value_parser = parse_rate, value_name = "N/TIME")]
-    rate: Option<LimitConfig>,
+    rate: Option<Limit>,
     /// Maximum total load in any window, such as 90k/1m; adds a limit named `load_rate`
     #[arg(long, group = "limits", value_parser = parse_load_rate, value_name = "N/TIME")]
-    load_rate: Option<LimitConfig>,
+    load_rate: Option<Limit>,
     /// Make --rate a token bucket, which refills steadily and holds up to N requests. Without --rate,
     /// it applies to --load-rate
     #[arg(long, value_parser = quota, value_name = "N")]
@@ -66,14 +69,17 @@ pub struct Definition {
     /// Maximum requests per calendar period, such as 1000/day; adds a limit named `per_day`
     /// (repeatable)
     #[arg(long, group = "limits", value_parser = parse_calendar, value_name = "N/PERIOD")]
-    calendar: Vec<(String, LimitConfig)>,
+    calendar: Vec<(String, Limit)>,
     /// Maximum spend of a budget per calendar period, in whole currency, such as 100/month; adds a
     /// limit named `spend_per_month` (repeatable)
     #[arg(long, group = "limits", value_parser = parse_spend, value_name = "AMOUNT/PERIOD")]
-    spend: Vec<(String, LimitConfig)>,
+    spend: Vec<(String, Limit)>,
     /// IANA time zone in which calendar periods start [default: UTC, or that of the preset]
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
+    /// Template to follow as a plan, for the settings that you do not give
+    #[arg(long, group = "limits", value_parser = resource_name, add = template_names(), value_name = "NAME")]
+    plan: Option<String>,
     /// Maximum leases held at once; adds a limit named `concurrency`
     #[arg(long, group = "limits", value_parser = quota, value_name = "N")]
     concurrency: Option<u64>,
@@ -82,7 +88,7 @@ pub struct Definition {
     /// KEY is weight, max_waiting, max.LIMIT or reserve.LIMIT. A NAME that ends in `*`, such as
     /// `pro:*` or `*`, applies to each lane with that prefix that has no closer settings.
     #[arg(long, value_parser = parse_lane, value_name = "NAME,KEY=N,...")]
-    lane: Vec<(String, LaneConfig)>,
+    lane: Vec<(String, Value)>,
     /// Resource to charge together with each grant, such as 'tenant:{lane}' (repeatable)
     ///
     /// NAME may end in {lane} or {metadata.KEY}. A request that does not fit a budget is rejected
@@ -92,26 +98,29 @@ pub struct Definition {
     /// Like --budget, but never rejects a request (repeatable)
     #[arg(long, value_parser = parse_budget, value_name = "NAME")]
     shadow_budget: Vec<String>,
-    /// Prices per million units, in whole currency, such as input=2.50,output=10
+    /// Prices per million units, in whole currency, such as input=2.50,output=10,cache_read=1.25
     ///
-    /// KEY is a dimension, `one` for each acquire, or `load` for a load without dimensions.
+    /// KEY is a dimension, `one` for each acquire, or `load` for a load without dimensions. Prices
+    /// with input and output need cache_read too.
     #[arg(long, value_delimiter = ',', value_parser = parse_price, value_name = "KEY=AMOUNT,...")]
     price: Vec<(String, u64)>,
-    /// Days to keep daily usage for `ratequeue usage`, up to 400 [default: 0, or 35 for a preset]
+    /// Days to keep daily usage for `ratequeue usage`, up to 400 [default: 35 with a preset,
+    /// prices or budgets, otherwise 0]
     #[arg(long, value_parser = clap::value_parser!(u64).range(..=USAGE_DAYS_MAX), value_name = "N")]
     usage_days: Option<u64>,
     /// Pace rate limits by the provider's headers and 429s, never above their quotas [default: on
     /// for a preset]
     #[arg(long)]
     adaptive: bool,
-    /// Maximum time that a request may wait in the queue [default: 1m, 65s with a rate per minute, or
-    /// 10m for a preset]
+    /// Maximum time that a request may wait in the queue [default: its own timeout, or 10m
+    /// without one]
     #[arg(long, value_parser = duration::parse, value_name = "TIME")]
     max_wait: Option<Duration>,
     /// Reject a request at once if it cannot be granted within its wait, even with an empty queue
     #[arg(long)]
     fail_fast: bool,
-    /// Region that serves the resource, or `global` [default: the region of the node]
+    /// Region that serves the resource, or `global`. Required in a cluster of several regions,
+    /// except under a template or with a plan
     #[arg(long, visible_alias = "region", value_name = "REGION")]
     placement: Option<String>,
     /// Let the resources of every region use this global budget, each through a copy in its region
@@ -163,7 +172,7 @@ pub(super) enum InvalidRate {
     Fraction(u64),
 }
 
-pub(super) fn parse_rate(text: &str) -> Result<LimitConfig, InvalidRate> {
+pub(super) fn parse_rate(text: &str) -> Result<Limit, InvalidRate> {
     let (count, window) = text.split_once('/').ok_or(InvalidRate::Syntax)?;
     let window = window.trim();
     let one = if window.starts_with(char::is_alphabetic) { "1" } else { "" };
@@ -176,13 +185,13 @@ pub(super) fn parse_rate(text: &str) -> Result<LimitConfig, InvalidRate> {
         Ok(_) | Err(_) => InvalidRate::Syntax,
     })?;
 
-    let mut limit = LimitConfig::new(Kind::Rate, quota);
+    let mut limit = Limit::new(Kind::Rate, quota);
     limit.window_ms = Some(window_ms);
     limit.cost = Some("one".to_owned());
     Ok(limit)
 }
 
-pub(super) fn parse_load_rate(text: &str) -> Result<LimitConfig, &'static str> {
+pub(super) fn parse_load_rate(text: &str) -> Result<Limit, &'static str> {
     let mut limit = parse_rate(text)
         .map_err(|_| "expected a load and a window of 1ms to 31d, such as 90k/1m or 500/s")?;
     limit.cost = Some("load".to_owned());
@@ -193,12 +202,12 @@ pub(super) fn parse_load_rate(text: &str) -> Result<LimitConfig, &'static str> {
 #[error("expected a number of requests per minute, hour, day, week or month, such as 1000/day")]
 pub(super) struct InvalidCalendar;
 
-pub(super) fn parse_calendar(text: &str) -> Result<(String, LimitConfig), InvalidCalendar> {
+pub(super) fn parse_calendar(text: &str) -> Result<(String, Limit), InvalidCalendar> {
     let (quota, period) = text.split_once('/').ok_or(InvalidCalendar)?;
     let period = period.trim().to_ascii_lowercase();
 
-    let mut limit = LimitConfig::new(Kind::Rate, self::quota(quota).map_err(|_| InvalidCalendar)?);
-    limit.algorithm = Some(RateAlgorithm::FixedWindow);
+    let mut limit = Limit::new(Kind::Rate, self::quota(quota).map_err(|_| InvalidCalendar)?);
+    limit.algorithm = Some(Algorithm::FixedWindow);
     limit.period =
         Some(serde_json::from_value(period.as_str().into()).map_err(|_| InvalidCalendar)?);
     limit.cost = Some("one".to_owned());
@@ -213,21 +222,21 @@ enum InvalidLane {
     Syntax,
     #[error("{0} is given twice")]
     Twice(String),
-    #[error(transparent)]
-    Setting(#[from] Mismatch),
 }
 
-fn parse_lane(text: &str) -> Result<(String, LaneConfig), InvalidLane> {
+fn parse_lane(text: &str) -> Result<(String, Value), InvalidLane> {
     let (name, settings) = text.split_once(',').ok_or(InvalidLane::Syntax)?;
     let mut fields = Map::new();
     for setting in settings.split(',') {
         let (key, value) = setting.split_once('=').ok_or(InvalidLane::Syntax)?;
-        let value = number::amount(value).map_err(|_| InvalidLane::Syntax)?;
+        if number::amount(value).is_err() && money::parse(value).is_err() {
+            return Err(InvalidLane::Syntax);
+        }
         let path: Vec<String> = key.trim().splitn(2, '.').map(str::to_owned).collect();
         insert(&mut fields, &path, &value.into())
             .ok_or_else(|| InvalidLane::Twice(key.to_owned()))?;
     }
-    Ok((name_of(name.trim()), relaxed::convert(&Value::Object(fields), Rules::BODY)?))
+    Ok((name_of(name.trim()), fields.into()))
 }
 
 /// Adds a value to a merge patch. Returns `None` if the path, or a part of it, is already set.
@@ -288,21 +297,36 @@ impl Definition {
         Ok(true)
     }
 
-    /// Builds the definition, and prints warnings about the flags.
-    pub fn config(&self) -> Result<ResourceConfig, Failed> {
-        let config = self.build()?;
-        self.price.iter().filter_map(|(key, n)| unit_price(key, *n)).for_each(|text| warn(&text));
-        if self.preset.is_some() {
-            config.prices.keys().filter_map(|key| unused_price(key)).for_each(|text| warn(&text));
+    /// Builds a new definition.
+    pub fn config(&self) -> Result<Resource, Failed> {
+        let mut config = self.build()?;
+        let mut doubts = self.price_doubts(&[]);
+        let usage_error = |why: Mismatch| Failed::new(Exit::Usage, why.to_string());
+        for (name, settings) in &self.lane {
+            let written = json!({"lanes": {name: settings}});
+            doubts.extend(spend::check(&written, &json!(config)).map_err(usage_error)?);
+            let (plain, currency) =
+                amounts::in_millionths(&written, Rules::FILE).map_err(usage_error)?;
+            let settings = amounts::at(&plain, &["lanes", name]).unwrap_or(settings);
+            let lane: LaneConfig = relaxed::convert(settings, Rules::FILE)
+                .map_err(|why| usage_error(why.under(name).under("lanes")))?;
+            add_all(config.lanes.get_or_insert_default(), &[(name.clone(), lane)], "lane")?;
+            config.currency.extend(currency);
         }
+        doubts::check(&doubts, &Value::Null)?;
         Ok(config)
+    }
+
+    /// Finds the doubtful prices among the flags. `costs` are those of the definition's limits.
+    pub(super) fn price_doubts(&self, costs: &[&str]) -> Vec<Doubt> {
+        spend::price_doubts(&self.price, self.preset.as_ref().map(|_| costs))
     }
 
     pub(super) fn has_spend(&self) -> bool {
         !self.spend.is_empty()
     }
 
-    pub(super) fn build(&self) -> Result<ResourceConfig, Failed> {
+    pub(super) fn build(&self) -> Result<Resource, Failed> {
         let has_budgets = !self.budget.is_empty() || !self.shadow_budget.is_empty();
         if self.has_spend() && (self.preset.is_some() || has_budgets) {
             return Err(Failed::new(Exit::Usage, NEEDS_BUDGET));
@@ -325,13 +349,13 @@ impl Definition {
         let preset = preset.transpose().map_err(|why| Failed::new(Exit::Usage, why.to_string()))?;
 
         let mut config = preset.unwrap_or_default();
-        let concurrency = self.concurrency.map(|n| LimitConfig::new(Kind::Concurrency, n));
+        let concurrency = self.concurrency.map(|n| Limit::new(Kind::Concurrency, n));
         let (mut rate, mut load_rate) = (self.rate.clone(), self.load_rate.clone());
         if self.burst.is_some() {
             let rate = rate.as_mut().or(load_rate.as_mut()).ok_or_else(|| {
                 Failed::new(Exit::Usage, "burst needs a rate: add --rate or --load-rate")
             })?;
-            (rate.algorithm, rate.burst) = (Some(RateAlgorithm::TokenBucket), self.burst);
+            (rate.algorithm, rate.burst) = (Some(Algorithm::TokenBucket), self.burst);
         }
         for (name, limit) in
             [("rate", rate), ("load_rate", load_rate), ("concurrency", concurrency)]
@@ -340,14 +364,14 @@ impl Definition {
         }
         add_all(&mut config.limits, &self.calendar, "limit")?;
         add_all(&mut config.limits, &self.spend, "limit")?;
-        add_all(&mut config.prices, &self.price, "price")?;
-        add_all(&mut config.lanes, &self.lane, "lane")?;
+        if !self.price.is_empty() {
+            add_all(config.prices.get_or_insert_default(), &self.price, "price")?;
+        }
         if self.time_zone.is_some() {
             let limits = config.limits.values_mut();
             let mut calendars = limits.filter(|limit| limit.period.is_some()).peekable();
             if calendars.peek().is_none() {
-                let text = "--time-zone needs a calendar limit, such as --calendar 1000/day";
-                return Err(Failed::new(Exit::Usage, text));
+                return Err(Failed::new(Exit::Usage, NEEDS_CALENDAR));
             }
             calendars.for_each(|limit| limit.time_zone.clone_from(&self.time_zone));
         }
@@ -357,9 +381,11 @@ impl Definition {
         config.queue.max_wait_ms = self.max_wait.map(duration::ms).or(config.queue.max_wait_ms);
         config.queue.fail_fast = self.fail_fast.then_some(true);
         config.regional_copies = self.regional_copies.then_some(true);
-        config.budgets.clone_from(&self.budget);
-        config.shadow_budgets.clone_from(&self.shadow_budget);
-        config.usage_days = self.usage_days.or(config.usage_days).filter(|days| *days > 0);
+        config.budgets = Some(self.budget.clone()).filter(|it| !it.is_empty());
+        config.shadow_budgets = Some(self.shadow_budget.clone()).filter(|it| !it.is_empty());
+        config.usage_days = self.usage_days.or(config.usage_days);
+        config.plan.clone_from(&self.plan);
+        spend::spell_small(&mut config, |path| path.starts_with("limits."));
         Ok(config)
     }
 }

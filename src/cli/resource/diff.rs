@@ -2,18 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratequeue_api::config::{FeedbackConfig, Grants};
-use ratequeue_api::template::TemplateDetail;
-use ratequeue_api::{ResourceConfig, ResourceDetail, TemplateConfig};
+use ratequeue_api::ResourceView;
+use ratequeue_api::config::Grants;
 use ratequeue_input::money;
 use ratequeue_limiter::caps::OPEN_QUOTA;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::own;
 use super::pace::OPEN;
 use crate::cli::output::NONE;
+use crate::document::amounts;
+use crate::document::relaxed::Rules;
 use crate::http::money::is_money;
-use crate::http::validate::{READ_ONLY, normalized};
+use crate::http::validate::READ_ONLY;
+
+/// The fields of a read that describe the settings, and are none themselves.
+const DESCRIPTIVE: [&str; 3] = ["own", "checksum", "uncapped_waits"];
 
 /// Values by dotted path, such as `limits.tpm.quota`.
 type Fields = BTreeMap<String, Value>;
@@ -36,37 +41,36 @@ pub fn created(config: &impl Serialize) -> Vec<String> {
     lines.collect()
 }
 
-/// Lists the changes that replacing `current` with `config` would make.
-pub fn planned(current: &ResourceDetail, config: &ResourceConfig) -> Vec<String> {
-    let Some(mut new) = normalized(config) else {
-        // The write or the dry run that follows reports why the definition is invalid.
-        return compare(&settings(current), &flatten(config));
-    };
-    new.placement = config.placement.as_ref().unwrap_or(&current.placement).clone();
-    // Servers before version 0.2 have no feedback settings.
-    if current.feedback.is_none() && config.feedback == FeedbackConfig::default() {
-        new.feedback = None;
+/// Lists the changes between two versions of a definition.
+pub fn between(old: &ResourceView, new: &ResourceView) -> Vec<String> {
+    let (before, after) = (settings(old), settings(new));
+    let describe = |field| format!("{field}: {} -> {}", show(&before, field), show(&after, field));
+    let mut changes: Vec<_> = differing(&before, &after).map(describe).collect();
+    if !own::inherits(new) {
+        // Below feature level 10, an override is detached from its template.
+        let left = old.template.iter().filter(|_| new.template.is_none());
+        changes.extend(left.map(|template| format!("template: {} -> {NONE}", json!(template))));
+        return changes;
     }
-    between(current, &new)
+
+    let is_gained = |path: &&String| !old.own.contains(path) && changes.is_empty();
+    let is_dropped = |path: &&String| !new.own.iter().any(|it| own::covers(it, path));
+    let gained: Vec<_> = new.own.iter().filter(is_gained).cloned().collect();
+    let dropped: Vec<_> = old.own.iter().filter(is_dropped).cloned().collect();
+    for (label, paths) in [("now own", gained), ("now inherited", dropped)] {
+        changes.extend((!paths.is_empty()).then(|| format!("{label}: {}", paths.join(", "))));
+    }
+    changes
 }
 
-/// Like [`planned`], for a template.
-pub fn planned_template(current: &TemplateDetail, config: &TemplateConfig) -> Vec<String> {
-    let (pattern, config) = config.clone().into_parts();
-    let [old, new] =
-        [&current.pattern, &pattern].map(|pattern| flatten(&json!({"match": pattern})));
-    [compare(&old, &new), planned(current, &config)].concat()
+/// Lists the paths of the settings that have different values.
+pub fn fields_between(old: &ResourceView, new: &ResourceView) -> Vec<String> {
+    differing(&settings(old), &settings(new)).map(str::to_owned).collect()
 }
 
-/// Lists the changes between two versions of a resource.
-pub fn between(old: &ResourceDetail, new: &ResourceDetail) -> Vec<String> {
-    compare(&settings(old), &settings(new))
-}
-
-fn compare(old: &Fields, new: &Fields) -> Vec<String> {
-    let fields: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    let changed = fields.into_iter().filter(|field| old.get(*field) != new.get(*field));
-    changed.map(|field| format!("{field}: {} -> {}", show(old, field), show(new, field))).collect()
+fn differing<'a>(old: &'a Fields, new: &'a Fields) -> impl Iterator<Item = &'a str> {
+    let fields: BTreeSet<&str> = old.keys().chain(new.keys()).map(String::as_str).collect();
+    fields.into_iter().filter(|field| old.get(*field) != new.get(*field))
 }
 
 /// Formats the value of a field. Money is followed by its amount in whole currency.
@@ -82,17 +86,20 @@ fn show(fields: &Fields, field: &str) -> String {
     }
 }
 
-fn settings(resource: &ResourceDetail) -> Fields {
+fn settings(resource: &ResourceView) -> Fields {
     let mut fields = flatten(resource);
     fields.retain(|field, _| !field.split('.').next().is_some_and(|top| READ_ONLY.contains(&top)));
     fields.entry("grants".to_owned()).or_insert_with(|| json!(Grants::Committed));
-    // Replacing an instance detaches it from its template, even if no setting changes.
-    fields.extend(resource.template.as_ref().map(|name| ("template".to_owned(), json!(name))));
+    if resource.uncapped_waits {
+        fields.remove("queue.max_wait_ms");
+    }
     fields
 }
 
 fn flatten(value: &impl Serialize) -> Fields {
-    let (mut fields, mut pending) = (Fields::new(), vec![(String::new(), json!(value))]);
+    let tree = json!(value);
+    let tree = amounts::in_millionths(&tree, Rules::BODY).map_or(tree, |(plain, _)| plain);
+    let (mut fields, mut pending) = (Fields::new(), vec![(String::new(), tree)]);
     while let Some((path, value)) = pending.pop() {
         if let Value::Object(map) = value {
             let dot = if path.is_empty() { "" } else { "." };
@@ -102,5 +109,6 @@ fn flatten(value: &impl Serialize) -> Fields {
             fields.insert(path, value);
         }
     }
+    fields.retain(|field, _| !DESCRIPTIVE.contains(&field.as_str()));
     fields
 }

@@ -2,7 +2,7 @@
 //! usage.
 
 use ratequeue_api::client::{Client, ClientError};
-use ratequeue_api::{ErrorCode, Problem, ResourceConfig};
+use ratequeue_api::{ErrorCode, Problem, Resource};
 
 use super::presets::{self, Older};
 use crate::cli::output::warn;
@@ -23,7 +23,7 @@ impl Fallback {
     /// the level too, but only after the client has retried it for the whole request timeout.
     pub async fn prepare<'a>(
         client: &Client,
-        configs: impl IntoIterator<Item = &'a ResourceConfig>,
+        configs: impl IntoIterator<Item = &'a Resource>,
     ) -> Result<Self, ClientError> {
         if configs.into_iter().all(|config| older(config).is_none()) {
             return Ok(Self { is_needed: false });
@@ -40,8 +40,8 @@ impl Fallback {
     pub async fn send<T>(
         self,
         name: &str,
-        config: &ResourceConfig,
-        send: impl AsyncFn(&ResourceConfig) -> Result<T, ClientError>,
+        config: &Resource,
+        send: impl AsyncFn(&Resource) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let Some(older) = older(config) else { return send(config).await };
         if !self.is_needed {
@@ -71,7 +71,7 @@ impl Fallback {
     }
 }
 
-fn older(config: &ResourceConfig) -> Option<Older> {
+fn older(config: &Resource) -> Option<Older> {
     presets::older(config).or_else(|| presets::older_unpaced(config))
 }
 

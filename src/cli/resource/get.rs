@@ -1,8 +1,8 @@
 //! `ratequeue resource get`.
 
 use clap::Args;
-use ratequeue_api::ResourceDetail;
-use ratequeue_api::detail::StatsDetail;
+use ratequeue_api::ResourceView;
+use ratequeue_api::watch::ResourceStats;
 
 use super::view::{self, LIMIT_TITLES, limit_cells};
 use super::{describe_blocks, describe_pause, fetch, pace};
@@ -33,7 +33,7 @@ impl Get {
         if self.json {
             print(&json(&resource));
         } else {
-            let stats: StatsDetail = client.stats_as(&self.name).await.map_err(failed)?;
+            let stats: ResourceStats = client.stats(&self.name).await.map_err(failed)?;
             let lanes = view::lanes(&resource.lanes, Some(&stats.lanes));
             print(&(fields(&resource, &stats) + "\n" + &limits(&resource, &stats) + &lanes));
         }
@@ -41,9 +41,9 @@ impl Get {
     }
 }
 
-fn fields(resource: &ResourceDetail, stats: &StatsDetail) -> String {
+fn fields(resource: &ResourceView, stats: &ResourceStats) -> String {
     let mut fields = vec![("name", resource.name.clone())];
-    fields.extend(resource.template.clone().map(|template| ("template", template)));
+    fields.extend(view::inheritance(resource));
     fields.extend([
         ("placement", resource.placement.clone()),
         ("version", view::version(resource)),
@@ -61,7 +61,7 @@ fn fields(resource: &ResourceDetail, stats: &StatsDetail) -> String {
     view::fields(&fields)
 }
 
-fn limits(resource: &ResourceDetail, stats: &StatsDetail) -> String {
+fn limits(resource: &ResourceView, stats: &ResourceStats) -> String {
     let rows = resource.limits.iter().map(|(name, limit)| {
         let usage = stats.limits.get(name);
         let mut row = limit_cells(resource, name, limit).to_vec();

@@ -11,16 +11,15 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::key::{KeyAction, KeyScope};
-use ratequeue_api::{ErrorCode, ResourceConfig, ResourceDetail};
+use ratequeue_api::{ErrorCode, ResourceView};
 use ratequeue_limiter::{BudgetEntry, ResourceSpec, SPEND};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 use super::inventory::{self, Defined, Definitions, Unchecked};
-use super::narrowed;
+use super::{narrowed, own};
 use crate::cli::output::warn;
 use crate::config::GLOBAL;
-use crate::http::validate;
 use crate::service::copies::unaware_region;
 
 /// Time limit for a read that a change can do without. Lists wait for other regions.
@@ -34,6 +33,8 @@ pub struct Impact {
     client: Client,
     /// The templates, with the changes so far. `None` if they have not been read.
     templates: Mutex<Option<Definitions>>,
+    /// The templates before the changes.
+    initial: Definitions,
     /// True if the API key may read every name.
     reads_all: OnceCell<bool>,
     changes: Mutex<Changes>,
@@ -47,12 +48,13 @@ struct Changes {
     returned: Vec<String>,
     /// The keys whose change may concern a budget, each with the spec that applied before.
     suspect: Vec<(String, ResourceSpec)>,
-    /// The `match` of each template that has gained `regional_copies`.
-    gained_copies: Vec<String>,
+    /// The templates whose change may concern the budgets or prices of their followers, by key, as they
+    /// were before.
+    followed: BTreeMap<String, Option<Defined>>,
     narrowed: Vec<String>,
     /// The warnings of the nodes, which the client has printed, by key.
     reported: BTreeMap<String, Vec<String>>,
-    /// A budget with copies has changed, without a response that could name unreachable regions.
+    /// A budget with copies was deleted, and such a response cannot name unreachable regions.
     has_unreported_copies: bool,
 }
 
@@ -62,6 +64,7 @@ impl Impact {
         Self {
             client: client.clone(),
             templates: Mutex::default(),
+            initial: Definitions::default(),
             reads_all: OnceCell::new(),
             changes: Mutex::default(),
         }
@@ -72,50 +75,28 @@ impl Impact {
         let listed = timeout(READ_TIMEOUT, inventory::templates(client)).await;
         let listed = listed.ok().and_then(Result::ok);
         let templates = listed.map(|(templates, _)| Definitions::of_templates(&templates));
-        Self { templates: Mutex::new(templates), ..Self::new(client) }
+        let initial = templates.clone().unwrap_or_default();
+        Self { templates: Mutex::new(templates), initial, ..Self::new(client) }
     }
 
-    /// Returns true if the templates have been listed.
-    pub fn has_templates(&self) -> bool {
-        self.templates.lock().is_some()
+    /// Returns the templates, if they have been listed.
+    pub fn templates(&self) -> Option<Definitions> {
+        self.templates.lock().clone()
     }
 
-    /// Returns the template with this `match`.
+    /// Returns the template with this key.
     pub fn template(&self, key: &str) -> Option<Defined> {
         self.templates.lock().as_ref()?.get(key).cloned()
     }
 
-    /// Returns the template that applies in the absence of the definition with this key.
-    pub fn template_above(&self, key: &str) -> Option<Defined> {
-        self.templates.lock().as_ref()?.above(key).cloned()
+    /// Returns [`Definitions::parents`] among the templates.
+    pub fn parents(&self, key: &str, plan: Option<&str>) -> Vec<Defined> {
+        self.templates.lock().as_ref().map(|all| all.parents(key, plan)).unwrap_or_default()
     }
 
-    /// Gives an override that omits `regional_copies` the setting of its template, if its limits allow
-    /// that. An override that is stored without the setting does not gain it.
-    pub async fn inherit(
-        &self,
-        name: &str,
-        config: &ResourceConfig,
-        current: Option<&ResourceDetail>,
-    ) -> ResourceConfig {
-        let mut copied = config.clone();
-        copied.regional_copies = Some(true);
-        let is_stored_without =
-            current.is_some_and(|it| it.template.is_none() && !it.regional_copies);
-        if config.regional_copies.is_some()
-            || is_stored_without
-            || validate::spec(&copied).is_none()
-        {
-            return config.clone();
-        }
-        let inherits = match (self.template_above(name), current) {
-            (Some(template), _) => template.spec.regional_copies,
-            (None, _) if self.sees_all_templates().await => false,
-            (None, Some(current)) => current.regional_copies,
-            // The usage of a name has the setting of its template.
-            (None, None) => self.client.usage(name, None).await.is_ok_and(|it| it.regional_copies),
-        };
-        if inherits { copied } else { config.clone() }
+    /// Returns true if a definition with this key and plan would inherit a `max_wait`.
+    pub fn sets_wait(&self, key: &str, plan: Option<&str>) -> bool {
+        self.parents(key, plan).iter().any(|it| !it.spec.uncapped_waits)
     }
 
     /// Returns false if the list has failed, or may have been filtered for the API key.
@@ -127,53 +108,38 @@ impl Impact {
             // The node requires no key.
             Err(error) => error.code() == Some(ErrorCode::NotFound),
         };
-        self.has_templates() && *self.reads_all.get_or_init(reads_all).await
+        let is_listed = self.templates.lock().is_some();
+        is_listed && *self.reads_all.get_or_init(reads_all).await
     }
 
-    /// Records a node's response to a write. `key` is a resource's name or a template's `match`.
-    pub fn written(&self, key: &str, old: Option<&ResourceDetail>, new: &ResourceDetail) {
-        self.replaced(old, Defined::existing(key, new), Some(&new.warnings));
-    }
-
-    /// Records a definition, with the node's warnings about it. A dry run has none.
-    pub fn replaced(
-        &self,
-        old: Option<&ResourceDetail>,
-        new: Option<Defined>,
-        reported: Option<&[String]>,
-    ) {
-        let Some(new) = new else { return };
-        let template = self.template_above(&new.key);
-        let lacks_copies = !new.spec.regional_copies
-            && template.as_ref().is_some_and(|it| it.spec.regional_copies);
-        let before = old.and_then(|old| Defined::existing(&new.key, old)).or(template);
+    /// Records a node's response to a write, or to its dry run.
+    pub fn written(&self, key: &str, old: Option<&ResourceView>, view: &ResourceView) {
+        let Some(new) = Defined::existing(key, view) else { return };
+        let old = old.and_then(|old| Defined::existing(key, old));
+        let before = old.as_ref().or_else(|| self.initial.above(key));
         if let Some(templates) = self.templates.lock().as_mut().filter(|_| new.is_template()) {
             templates.extend([new.clone()]);
         }
 
         let mut changes = self.changes.lock();
-        if new.is_template()
-            && new.spec.regional_copies
-            && !old.is_some_and(|it| it.regional_copies)
-        {
-            changes.gained_copies.push(new.key.clone());
-        }
         // No request can have succeeded for a name without an earlier definition.
         if let Some(Defined { spec: before, .. }) = before {
-            changes.has_unreported_copies |=
-                reported.is_none() && (before.regional_copies || new.spec.regional_copies);
-            changes.narrowed.extend(narrowed::loads(&before, &new));
-            if lacks_copies || concerns_budgets(&before, &new.spec) {
-                changes.suspect.push((new.key.clone(), before));
+            changes.narrowed.extend(narrowed::loads(before, &new));
+            if concerns_budgets(before, &new.spec) {
+                changes.suspect.push((new.key.clone(), before.clone()));
             }
         }
-        let reported = reported.filter(|warnings| !warnings.is_empty());
-        changes.reported.extend(reported.map(|warnings| (new.key.clone(), warnings.to_vec())));
+        if new.is_template() && concerns_followers(before.map(|it| &it.spec), &new.spec) {
+            changes.followed.insert(new.key.clone(), old);
+        }
+        if !view.warnings.is_empty() {
+            changes.reported.insert(new.key.clone(), view.warnings.clone());
+        }
         changes.written.push(new);
     }
 
     /// Records a deletion.
-    pub fn deleted(&self, key: &str, old: &ResourceDetail) {
+    pub fn deleted(&self, key: &str, old: &ResourceView) {
         let mut changes = self.changes.lock();
         changes.has_unreported_copies |= old.regional_copies;
         // The next request creates an instance again.
@@ -217,10 +183,10 @@ impl Impact {
             |it: &Defined| wanted.contains(&it.key) && it.spec.budget_entries().next().is_some();
         let expects_check = changes.written.iter().any(has_budgets);
         wanted.extend(changes.suspect.iter().map(|(key, _)| key.clone()));
-        if wanted.is_empty() && changes.gained_copies.is_empty() {
+        if wanted.is_empty() && changes.followed.is_empty() {
             return;
         }
-        match changes.check_budgets(&client, &wanted).await {
+        match changes.check_budgets(&client, wanted).await {
             Ok(()) => {}
             // The server has no budgets, or the key may not list them.
             Err(Unchecked::Request(ClientError::Problem(_))) if !expects_check => {}
@@ -231,9 +197,9 @@ impl Impact {
 
 impl Changes {
     async fn check_budgets(
-        self,
+        mut self,
         client: &Client,
-        wanted: &BTreeSet<String>,
+        mut wanted: BTreeSet<String>,
     ) -> Result<(), Unchecked> {
         let (mut all, unreachable) = Definitions::fetch_reachable(client).await?;
         // Another region's resources can use only a budget with copies.
@@ -242,12 +208,25 @@ impl Changes {
             had_copies || region == GLOBAL || self.written.iter().any(|it| it.placement == *region)
         };
         let unchecked = unreachable.into_iter().find(matters);
-        all.extend(self.written);
+        let written = self.written.iter().map(|it| it.key.clone()).collect();
+        all.extend(std::mem::take(&mut self.written));
         self.returned.iter().for_each(|key| all.remove(key));
+        let followers = self.followers(&all, &written);
+        // The warnings about an existing template also cover those who share its prices.
+        let has_new = self.followed.values().any(Option::is_none);
+        let has_prices = |it: &Defined| it.own.iter().any(|path| own::covers("prices", path));
+        let unwarned = followers.iter().filter(|(_, after)| has_new || has_prices(after));
+        warn_bounded(unwarned.flat_map(|(before, after)| narrowed::loads(before, after)));
+        for (before, after) in followers {
+            if concerns_budgets(&before, &after.spec) {
+                wanted.insert(after.key.clone());
+                self.suspect.push((after.key.clone(), before));
+            }
+            all.extend([after]);
+        }
 
         let changed = self.suspect.iter().filter_map(|(key, before)| Some((before, all.get(key)?)));
         warn_bounded(changed.flat_map(|(before, after)| narrowed::budgets(before, after, &all)));
-        warn_bounded(self.gained_copies.iter().filter_map(|key| all.lacking_copies(key)));
         let is_reported = |owner: &Defined, entry: &BudgetEntry| {
             let mut warnings = self.reported.get(&owner.key).into_iter().flatten();
             warnings.any(|text| text.starts_with(&format!("Budget \"{entry}\" of ")))
@@ -256,6 +235,39 @@ impl Changes {
         unusable.iter().for_each(|text| warn(text));
         unchecked.map_or(Ok(()), |region| Err(Unchecked::Unreachable(region)))
     }
+
+    /// Returns the definitions that have changed only through a template, each with its earlier spec.
+    /// It omits those without own fields, because the warnings about their template cover them.
+    fn followers(
+        &self,
+        all: &Definitions,
+        written: &BTreeSet<String>,
+    ) -> Vec<(ResourceSpec, Defined)> {
+        if self.followed.is_empty() {
+            return Vec::new();
+        }
+        let mut after = Definitions::default();
+        after.extend(all.iter().filter(|it| it.is_template() && !it.is_deleted).cloned());
+        let mut before = after.clone();
+        for (key, old) in &self.followed {
+            before.remove(key);
+            before.extend(old.clone());
+        }
+        let others = all.iter().filter(|it| !it.own.is_empty() && !written.contains(&it.key));
+        let changed = others.filter_map(|it| {
+            let (old, spec) = (it.spec_under(&before)?, it.spec_under(&after)?);
+            (old != spec).then(|| (old, Defined { spec, ..it.clone() }))
+        });
+        changed.collect()
+    }
+}
+
+/// Returns true if a template's change may make the requests of a follower fail.
+fn concerns_followers(before: Option<&ResourceSpec>, after: &ResourceSpec) -> bool {
+    let Some(before) = before else {
+        return after.ineligible().is_some() || !after.prices.is_empty();
+    };
+    concerns_budgets(before, after) || before.prices.keys().ne(after.prices.keys())
 }
 
 /// Returns true if a change may disqualify a definition as a budget, or disqualify one of its budgets.

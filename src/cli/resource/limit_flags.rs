@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args};
 use ratequeue_api::resource::Kind;
-use ratequeue_api::{LimitConfig, ResourceDetail, ResourceUpdate};
+use ratequeue_api::{Limit, ResourcePatch, ResourceView};
+use ratequeue_limiter::SPEND;
 use serde_json::{Value, json};
 
-use super::definition::{parse_calendar, parse_load_rate, parse_rate, preset_names, quota};
+use super::definition::{
+    NEEDS_CALENDAR, parse_calendar, parse_load_rate, parse_rate, preset_names, quota,
+};
 use super::presets::{self, Older};
-use super::{view, wait};
+use super::{spend, view, wait};
 use crate::cli::output::warn;
 use crate::exit::{Exit, Failed};
 
@@ -41,18 +44,18 @@ pub struct LimitFlags {
     preset: Option<String>,
     /// Maximum requests in any window, such as 100/1m; adds or changes the limit `rate`
     #[arg(long, value_parser = parse_rate, value_name = "N/TIME")]
-    rate: Option<LimitConfig>,
+    rate: Option<Limit>,
     /// Make the limit `rate` a token bucket that holds up to N requests. Without that limit, it
     /// applies to `load_rate`
     #[arg(long, value_parser = quota, value_name = "N")]
     burst: Option<u64>,
     /// Maximum total load in any window, such as 90k/1m; adds or changes the limit `load_rate`
     #[arg(long, value_parser = parse_load_rate, value_name = "N/TIME")]
-    load_rate: Option<LimitConfig>,
+    load_rate: Option<Limit>,
     /// Maximum requests per calendar period, such as 1000/day; adds or changes the limit `per_day`
     /// (repeatable)
     #[arg(long, value_parser = parse_calendar, value_name = "N/PERIOD")]
-    calendar: Vec<(String, LimitConfig)>,
+    calendar: Vec<(String, Limit)>,
     /// IANA time zone in which the periods of all calendar limits start
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
@@ -69,8 +72,8 @@ impl LimitFlags {
     }
 
     /// The limits that a flag defines completely.
-    fn limits(&self) -> impl Iterator<Item = (&str, LimitConfig)> {
-        let slots = self.concurrency.map(|n| LimitConfig::new(Kind::Concurrency, n));
+    pub fn limits(&self) -> impl Iterator<Item = (&str, Limit)> {
+        let slots = self.concurrency.map(|n| Limit::new(Kind::Concurrency, n));
         let named = [
             ("rate", self.rate.clone()),
             ("load_rate", self.load_rate.clone()),
@@ -93,8 +96,8 @@ impl LimitFlags {
     /// Adds the parts of the patch that depend on the current definition.
     pub fn complete(
         &self,
-        update: &mut ResourceUpdate,
-        resource: &ResourceDetail,
+        update: &mut ResourcePatch,
+        resource: &ResourceView,
     ) -> Result<(), Failed> {
         for (name, quota) in self.quotas().filter(|(name, _)| !resource.limits.contains_key(*name))
         {
@@ -114,20 +117,13 @@ impl LimitFlags {
                 "the limit rate counted {cost}, and --rate makes it count requests. To undo that, set rate.cost={cost}"
             ));
         }
-        let new_windows = wait::LIMITS.into_iter().filter_map(|name| {
-            let (old, change) = (resource.limits.get(name), update.limits.get(name)?.as_ref()?);
-            let is_bucket = old.is_some_and(|it| it.burst.is_some()) || change.burst.is_some();
-            change
-                .window_ms?
-                .filter(|ms| !is_bucket && old.and_then(|it| it.window_ms) != Some(*ms))
-        });
-        if let Some(window_ms) = new_windows.max().filter(|_| update.queue.is_none()) {
-            wait::advise_change(resource, window_ms);
+        wait::extend_patch(update, resource);
+        for (name, limit) in self.limits() {
+            check_not_capped(name, &limit, update, resource)?;
         }
         let zone = resource.limits.values().find_map(|limit| limit.time_zone.clone());
         for (name, limit) in self.limits().filter(|(name, _)| !resource.limits.contains_key(*name))
         {
-            warn_if_duplicate(name, &limit, update, resource);
             if let Some(Some(change)) = update.limits.get_mut(name)
                 && limit.period.is_some()
                 && self.time_zone.is_none()
@@ -139,7 +135,7 @@ impl LimitFlags {
     }
 
     /// Applies `--burst` to `load_rate`, if there is no `rate`.
-    fn move_burst(&self, update: &mut ResourceUpdate, resource: &ResourceDetail) {
+    fn move_burst(&self, update: &mut ResourcePatch, resource: &ResourceView) {
         let has = |name: &str| {
             let change = update.limits.get(name).and_then(Option::as_ref);
             resource.limits.contains_key(name) || change.is_some_and(|it| it.kind.is_some())
@@ -160,8 +156,8 @@ impl LimitFlags {
         &self,
         name: &str,
         quota: u64,
-        resource: &ResourceDetail,
-    ) -> Result<Option<LimitConfig>, Failed> {
+        resource: &ResourceView,
+    ) -> Result<Option<Limit>, Failed> {
         let preset = self.preset.as_ref().ok_or_else(|| {
             let text = format!(
                 "{} has no limit named {name}. To add it, name the provider too, as in --preset openai",
@@ -185,30 +181,36 @@ fn usage_error(why: impl std::fmt::Display) -> Failed {
     Failed::new(Exit::Usage, why.to_string())
 }
 
-/// Warns if a flag adds a limit beside one that it was probably meant to change.
-fn warn_if_duplicate(
+/// Fails if the quota of a flag could not be reached, because the flag misses the limit that it was
+/// meant to change.
+pub fn check_not_capped(
     name: &str,
-    new: &LimitConfig,
-    update: &ResourceUpdate,
-    resource: &ResourceDetail,
-) {
-    for (other, old) in resource.limits.iter().filter(|(it, _)| !update.limits.contains_key(*it)) {
-        if old.window_ms == new.window_ms
+    new: &Limit,
+    update: &ResourcePatch,
+    resource: &ResourceView,
+) -> Result<(), Failed> {
+    let is_lowered = resource.limits.get(name).is_some_and(|old| old.quota >= new.quota);
+    let has_burst = matches!(update.limits.get(name), Some(Some(it)) if it.burst.is_some());
+    let cap = resource.limits.iter().find(|(other, old)| {
+        !update.limits.contains_key(*other)
+            && old.window_ms == new.window_ms
             && json!(old.period) == json!(new.period)
             && old.cost.as_deref() == new.cost.as_deref().or(Some("one"))
-        {
-            warn(&format!(
-                "the limit {name} is new, and {other} still allows {}. To change that one, set {other}.quota",
-                old.quota
-            ));
-        }
-    }
+            && old.quota < new.quota
+    });
+    let Some((other, old)) = cap.filter(|_| !is_lowered && !has_burst) else { return Ok(()) };
+    Err(usage_error(format!(
+        "the flag sets the limit {name}, but {other} would still allow only {}. Set \
+         {other}.quota={} instead, or remove that limit with {other}=null",
+        spend::units(old.quota, old.cost.as_deref() == Some(SPEND)),
+        new.quota
+    )))
 }
 
 fn set_time_zone(
     zone: &str,
-    update: &mut ResourceUpdate,
-    resource: &ResourceDetail,
+    update: &mut ResourcePatch,
+    resource: &ResourceView,
 ) -> Result<(), Failed> {
     let had_period =
         |name: &String| resource.limits.get(name).is_some_and(|it| it.period.is_some());
@@ -225,6 +227,5 @@ fn set_time_zone(
             has_calendar = true;
         }
     }
-    let text = "--time-zone needs a calendar limit, such as --calendar 1000/day";
-    if has_calendar { Ok(()) } else { Err(usage_error(text)) }
+    if has_calendar { Ok(()) } else { Err(usage_error(NEEDS_CALENDAR)) }
 }

@@ -2,42 +2,44 @@
 
 mod apply;
 mod budgets;
-mod check;
 mod copy_usage;
-mod create;
-pub mod definition;
+pub mod create;
+mod definition;
 mod delete;
-pub mod diff;
-mod drift;
-pub mod fallback;
+mod diff;
+mod directory;
+mod doubts;
+mod fallback;
 mod files;
 mod get;
 pub mod impact;
+mod instance;
 pub mod inventory;
 mod limit_flags;
 mod list;
 mod narrowed;
-mod order;
-mod outcomes;
+mod own;
 pub mod pace;
 mod pause;
 mod presets;
 pub mod regions;
-mod set;
-pub mod settings;
+pub mod set;
+mod settings;
 mod shorthand;
+mod source;
 pub mod spend;
+pub mod target;
 pub mod usage;
 pub mod view;
-pub mod wait;
+mod wait;
 pub mod worldwide;
 
 use clap::Subcommand;
-use ratequeue_api::ResourceDetail;
+use ratequeue_api::ResourceView;
 use ratequeue_api::client::Client;
-use ratequeue_api::detail::StatsDetail;
+use ratequeue_api::watch::ResourceStats;
 
-pub use self::list::{Filter, all, incomplete, without_instances};
+pub use self::list::{Filter, all, incomplete, template_not_found, without_instances};
 pub use self::pause::describe as describe_pause;
 use super::failed;
 use super::output::{pairs, print, printable};
@@ -77,8 +79,8 @@ impl Resource {
 }
 
 /// Reads a resource that must exist.
-async fn fetch(client: &Client, name: &str) -> Result<ResourceDetail, Failed> {
-    match client.resource_as(name).await.map_err(failed)? {
+async fn fetch(client: &Client, name: &str) -> Result<ResourceView, Failed> {
+    match client.resource(name).await.map_err(failed)? {
         Some(resource) => Ok(resource),
         None => Err(not_found(client, name).await),
     }
@@ -87,28 +89,24 @@ async fn fetch(client: &Client, name: &str) -> Result<ResourceDetail, Failed> {
 pub(super) async fn not_found(client: &Client, name: &str) -> Failed {
     let advice = match client.template(name).await {
         Ok(Some(template)) => format!(
-            "It is the template for {}: use `ratequeue template get {name}`, `template set` or `template stats`",
-            template.pattern
+            "It is {}: use `ratequeue template get {name}`, `template set` or `template stats`",
+            template
+                .pattern
+                .map_or_else(|| "a plan".to_owned(), |it| format!("the template for {it}"))
         ),
         Ok(None) | Err(_) => "Run `ratequeue resource list` to see all resources".to_owned(),
     };
     Failed::new(Exit::Refused, format!("resource {name} not found. {advice}."))
 }
 
-pub fn print_changes(name: &str, action: &str, changes: &[String]) {
+fn print_changes(name: &str, action: &str, changes: &[String]) {
     let changes: String =
         changes.iter().map(|change| format!("  {}\n", printable(change))).collect();
     print(&format!("{}: {action}\n{changes}", printable(name)));
 }
 
-/// Prints the differences between two versions of a resource or template.
-pub fn print_update(old: &ResourceDetail, new: &ResourceDetail) {
-    let changes = diff::between(old, new);
-    print_changes(&new.name, if changes.is_empty() { "unchanged" } else { "changed" }, &changes);
-}
-
 /// Describes the blocks of fast grants, if there are any: `2 blocks reserve rpm=10,tpm=900`.
-pub fn describe_blocks(stats: &StatsDetail) -> Option<String> {
+pub fn describe_blocks(stats: &ResourceStats) -> Option<String> {
     let reserved = stats.limits.iter().map(|(name, usage)| (name, &usage.reserved));
     let blocks = match stats.blocks {
         0 => return None,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ratequeue_api::detail::LimitStatsDetail;
+use ratequeue_api::watch::LimitStats;
 
 use super::spend::units;
 use crate::cli::output::{NONE, printable};
@@ -11,19 +11,19 @@ use crate::cli::output::{NONE, printable};
 pub const OPEN: &str = "open";
 
 /// Returns true if a limit has nothing but its open quota to compare its usage with.
-pub fn is_unknown(usage: &LimitStatsDetail) -> bool {
+pub fn is_unknown(usage: &LimitStats) -> bool {
     usage.open && usage.pace.is_none()
 }
 
-pub fn quota_cell(usage: &LimitStatsDetail) -> String {
+pub fn quota_cell(usage: &LimitStats) -> String {
     if usage.open { OPEN.to_owned() } else { units(usage.quota, usage.counts_spend) }
 }
 
-pub fn used_cell(usage: &LimitStatsDetail) -> String {
+pub fn used_cell(usage: &LimitStats) -> String {
     units(usage.quota_use().0, usage.counts_spend)
 }
 
-pub fn remaining_cell(usage: &LimitStatsDetail) -> String {
+pub fn remaining_cell(usage: &LimitStats) -> String {
     if is_unknown(usage) { NONE.to_owned() } else { units(usage.remaining, usage.counts_spend) }
 }
 
@@ -40,7 +40,7 @@ pub fn describe(limit: &str, pace: Option<u64>, cause: Option<&str>) -> String {
 }
 
 /// Explains a token bucket whose REMAINING is far from its quota because of its burst.
-fn burst_note((name, limit): (&String, &LimitStatsDetail)) -> Option<String> {
+fn burst_note((name, limit): (&String, &LimitStats)) -> Option<String> {
     let is_small = limit.capacity < limit.pace.unwrap_or(limit.quota) && !limit.open;
     let burst = units(limit.capacity, limit.counts_spend);
     if is_small {
@@ -52,13 +52,13 @@ fn burst_note((name, limit): (&String, &LimitStatsDetail)) -> Option<String> {
 }
 
 /// Explains below a table why REMAINING is not QUOTA less USED.
-pub fn table_notes(limits: &BTreeMap<String, LimitStatsDetail>) -> impl Iterator<Item = String> {
+pub fn table_notes(limits: &BTreeMap<String, LimitStats>) -> impl Iterator<Item = String> {
     let labelled = notes(limits).into_iter().map(|(label, text)| format!("{label}: {text}"));
     limits.iter().filter_map(burst_note).chain(labelled)
 }
 
 /// Describes the paces, the debits and the quotas that the provider contradicts, each with a label.
-pub fn notes(limits: &BTreeMap<String, LimitStatsDetail>) -> Vec<(&'static str, String)> {
+pub fn notes(limits: &BTreeMap<String, LimitStats>) -> Vec<(&'static str, String)> {
     let mut notes = Vec::new();
     for (name, usage) in limits {
         if usage.pace.is_some() {

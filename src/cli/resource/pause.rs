@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use ratequeue_api::client::ClientError;
-use ratequeue_api::{ErrorCode, ResourceDetail};
+use ratequeue_api::{ErrorCode, ResourceView};
 
+use super::instance::MayCreate;
 use crate::cli::completions::resource_names;
 use crate::cli::output::{json, print, printable};
 use crate::cli::{Server, duration, failed, resource_name};
@@ -41,6 +42,8 @@ struct Target {
     /// Resource name
     #[arg(value_parser = resource_name, add = resource_names())]
     name: String,
+    #[command(flatten)]
+    may_create: MayCreate,
     /// Print the resource as JSON
     #[arg(long)]
     json: bool,
@@ -52,6 +55,7 @@ impl Pause {
     pub async fn run(self) -> Result<Exit, Failed> {
         let Self { duration, reason, target } = self;
         let client = target.server.client()?;
+        target.may_create.check(&client, &target.name).await?;
         target.print(client.pause(&target.name, duration, reason.as_deref()).await)
     }
 }
@@ -59,12 +63,13 @@ impl Pause {
 impl Resume {
     pub async fn run(self) -> Result<Exit, Failed> {
         let client = self.target.server.client()?;
+        self.target.may_create.check(&client, &self.target.name).await?;
         self.target.print(client.resume(&self.target.name).await)
     }
 }
 
 impl Target {
-    fn print(&self, result: Result<ResourceDetail, ClientError>) -> Result<Exit, Failed> {
+    fn print(&self, result: Result<ResourceView, ClientError>) -> Result<Exit, Failed> {
         let resource = result.map_err(|error| match error.code() {
             Some(ErrorCode::NotFound) => Failed::new(
                 Exit::Refused,

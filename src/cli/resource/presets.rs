@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use ratequeue_api::detail::LimitDetail;
-use ratequeue_api::{LimitConfig, ResourceConfig};
+use ratequeue_api::ResourceView;
+use ratequeue_api::view::LimitView;
+use ratequeue_api::{Limit, Resource};
 use ratequeue_limiter::caps::OPEN_QUOTA;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -33,7 +34,7 @@ struct Differences {
 /// The form of an adaptive preset that 0.2.0 accepts.
 #[derive(Debug)]
 pub enum Older {
-    Definition(Box<ResourceConfig>),
+    Definition(Box<Resource>),
     /// The preset has no quotas, and so no such form.
     NeedsUpgrade,
 }
@@ -70,7 +71,7 @@ fn names() -> String {
 }
 
 /// Builds a resource from a preset and quotas by limit name. Without any, every limit is open.
-pub fn build(name: &str, quotas: &BTreeMap<&str, u64>) -> Result<ResourceConfig, InvalidPreset> {
+pub fn build(name: &str, quotas: &BTreeMap<&str, u64>) -> Result<Resource, InvalidPreset> {
     let preset = PRESETS.get(name).ok_or_else(|| InvalidPreset::Unknown(name.to_owned()))?;
     let open = preset.limits.keys().map(|limit| (limit.as_str(), OPEN_QUOTA)).collect();
 
@@ -88,8 +89,14 @@ pub fn build(name: &str, quotas: &BTreeMap<&str, u64>) -> Result<ResourceConfig,
     Ok(serde_json::from_value(resource.into())?)
 }
 
+/// Returns true if a resource looks like a preset, which it does not record.
+pub fn resembles(resource: &ResourceView) -> bool {
+    let is_presets = |name| PRESETS.values().any(|preset| preset.limits.contains_key(name));
+    super::view::is_adaptive(resource) && resource.limits.keys().any(is_presets)
+}
+
 /// Returns the older form of a definition, or `None` if it is not an adaptive preset.
-pub fn older(config: &ResourceConfig) -> Option<Older> {
+pub fn older(config: &Resource) -> Option<Older> {
     if config.feedback.adaptive != Some(true) {
         return None;
     }
@@ -118,10 +125,10 @@ pub fn older(config: &ResourceConfig) -> Option<Older> {
 
 /// Returns the older form of a preset whose pace a file has turned off, or `None` for any other
 /// definition.
-pub fn older_unpaced(config: &ResourceConfig) -> Option<Older> {
+pub fn older_unpaced(config: &Resource) -> Option<Older> {
     let days = config.usage_days.filter(|_| config.feedback.adaptive != Some(true))?;
     let is_source = |preset: &Preset| {
-        let has_burst = |(name, limit): (&String, &LimitConfig)| {
+        let has_burst = |(name, limit): (&String, &Limit)| {
             preset.limits.contains_key(name)
                 && limit.burst.is_some()
                 && limit.burst == preset.burst(name, limit.quota, false)
@@ -139,7 +146,7 @@ pub fn older_unpaced(config: &ResourceConfig) -> Option<Older> {
 /// that a preset gave it. `adaptive` is that setting before and after the change.
 pub fn rescaled_burst(
     name: &str,
-    limit: &LimitDetail,
+    limit: &LimitView,
     quota: u64,
     was_adaptive: bool,
     adaptive: bool,
@@ -170,8 +177,8 @@ impl Preset {
     }
 
     /// Returns the limits of a definition that have the fields that this preset gives them.
-    fn matching<'a>(&self, config: &'a ResourceConfig) -> Vec<(&'a String, &'a LimitConfig)> {
-        let matches = |(name, limit): &(&String, &LimitConfig)| {
+    fn matching<'a>(&self, config: &'a Resource) -> Vec<(&'a String, &'a Limit)> {
+        let matches = |(name, limit): &(&String, &Limit)| {
             self.limits.get(*name).is_some_and(|shape| {
                 let actual = json!(limit);
                 let expected = shape.expand(limit.quota);
@@ -220,7 +227,7 @@ mod tests {
     fn matches_the_shared_fallback_cases() {
         let file: Value = serde_json::from_str(CASES).unwrap();
         for case in file["fallback_cases"].as_array().unwrap() {
-            let config = ResourceConfig::deserialize(&case["resource"]).unwrap();
+            let config = Resource::deserialize(&case["resource"]).unwrap();
             let fallback = older(&config).map(|older| match older {
                 Older::Definition(config) => json!(config),
                 Older::NeedsUpgrade => json!("needs_upgrade"),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::cluster::ClusterView;
-use ratequeue_api::{ErrorCode, Problem, ResourceConfig, TemplateConfig};
+use ratequeue_api::{ErrorCode, Problem, Resource, TemplateConfig};
 
 use super::diff;
 use crate::cli::messages::rejection;
@@ -25,7 +25,7 @@ impl Regions {
     /// Asks a node for its region, unless each of the definitions names its placement.
     pub async fn fetch<'a>(
         client: &Client,
-        configs: impl IntoIterator<Item = &'a ResourceConfig>,
+        configs: impl IntoIterator<Item = &'a Resource>,
     ) -> Result<Self, ClientError> {
         if configs.into_iter().all(|config| config.placement.is_some()) {
             return Ok(Self::default());
@@ -39,26 +39,27 @@ impl Regions {
         Ok(Self { own, ..Self::default() })
     }
 
-    /// Lists the fields of a new resource, with the placement that was chosen for it.
-    pub fn created(&self, config: &ResourceConfig, placement: &str) -> Vec<String> {
-        diff::created(&self.placed(config.clone(), placement))
+    /// The node's region, if the cluster has others too.
+    pub fn own(&self) -> Option<&str> {
+        self.own.as_deref()
     }
 
-    /// Like [`Regions::created`], for a template.
-    pub fn created_template(&self, template: &TemplateConfig, placement: &str) -> Vec<String> {
-        let (pattern, config) = template.clone().into_parts();
-        diff::created(&TemplateConfig::new(pattern, self.placed(config, placement)))
-    }
-
-    fn placed(&self, mut config: ResourceConfig, placement: &str) -> ResourceConfig {
+    /// Lists the fields of a new resource or template, with the placement that it has got.
+    pub fn created(
+        &self,
+        pattern: Option<&str>,
+        config: &Resource,
+        placement: &str,
+    ) -> Vec<String> {
+        let mut config = config.clone();
         if self.own.is_some() {
             config.placement = Some(placement.to_owned());
         }
-        config
+        diff::created(&TemplateConfig::new(pattern.map(str::to_owned), config))
     }
 
     /// Warns about a definition without a placement that exists in another region.
-    pub fn warn_if_elsewhere(&self, name: &str, config: &ResourceConfig, placement: &str) {
+    pub fn warn_if_elsewhere(&self, name: &str, config: &Resource, placement: &str) {
         if let Some(own) = self.own.as_deref()
             && config.placement.is_none()
             && ![own, GLOBAL].contains(&placement)
@@ -80,7 +81,7 @@ impl Regions {
     }
 
     /// Fails for a definition whose region was unreachable at the last check.
-    pub fn require(&self, config: &ResourceConfig) -> Result<(), ClientError> {
+    pub fn require(&self, config: &Resource) -> Result<(), ClientError> {
         let lost = config.placement.as_ref().filter(|region| self.lost.lock().contains(*region));
         lost.map_or(Ok(()), |region| {
             let detail =

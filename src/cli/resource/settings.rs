@@ -3,23 +3,25 @@
 use std::time::Duration;
 
 use clap::Args;
-use ratequeue_api::config::{Grants, LimitUpdate, RateAlgorithm};
-use ratequeue_api::detail::LimitDetail;
-use ratequeue_api::{LimitConfig, ResourceDetail, ResourceUpdate};
+use ratequeue_api::config::{Algorithm, Grants, LimitPatch};
+use ratequeue_api::view::LimitView;
+use ratequeue_api::{Limit, ResourcePatch, ResourceView};
 use ratequeue_input::number;
 use ratequeue_limiter::SPEND;
 use serde_json::{Map, Value, json};
 
 use super::definition::{GrantMode, insert};
-use super::limit_flags::LimitFlags;
+use super::doubts;
+use super::limit_flags::{LimitFlags, check_not_capped};
 use super::spend::{self, parse_budget, parse_price, parse_spend};
 use super::{presets, view};
+use crate::cli::completions::template_names;
 use crate::cli::duration;
-use crate::cli::names::name_of;
+use crate::cli::names::{name_of, resource_name};
 use crate::cli::output::warn;
+use crate::document::amounts;
 use crate::document::relaxed::{self, Mismatch, Rules};
 use crate::exit::{Exit, Failed};
-use crate::http::money::is_money;
 
 /// Top-level fields of a resource. Any other first part of a key is the name of a limit.
 const SECTIONS: [&str; 6] = ["limits", "queue", "lease", "feedback", "lanes", "placement"];
@@ -48,10 +50,10 @@ pub struct Settings {
     /// limits.LIMIT.FIELD if a limit has one of those names. Fields that end in _ms also accept
     /// durations such as 5m. The value `null` restores a default, or removes a limit or a lane.
     ///
-    /// KEY may also be usage_days, regional_copies, prices.KEY, budgets or shadow_budgets. The last two
-    /// take the whole list, separated by commas. Money is in millionths here, unlike in --price and
-    /// --spend.
-    #[arg(required_unless_present_any = ["limit_flags", "max_wait", "grants", "price", "spend", "budget", "shadow_budget", "regional_copies", "create_only"], value_parser = parse_setting, value_name = "KEY=VALUE")]
+    /// KEY may also be plan, usage_days, regional_copies, prices.KEY, budgets or shadow_budgets. The
+    /// last two replace the whole list, and separate its items by commas. Money with a decimal point is
+    /// currency, such as 2.50. Digits alone and 5M are millionths here, unlike in --price and --spend.
+    #[arg(required_unless_present_any = ["limit_flags", "max_wait", "grants", "price", "spend", "budget", "shadow_budget", "regional_copies", "plan", "follow", "create_only"], value_parser = parse_setting, value_name = "KEY=VALUE")]
     settings: Vec<Setting>,
     #[command(flatten)]
     limits: LimitFlags,
@@ -67,17 +69,25 @@ pub struct Settings {
     /// Maximum spend in whole currency, such as 100/month; adds or changes the limit
     /// `spend_per_month` (repeatable)
     #[arg(long, value_parser = parse_spend, value_name = "AMOUNT/PERIOD")]
-    spend: Vec<(String, LimitConfig)>,
-    /// Resource to charge together with each grant, such as 'tenant:{lane}'; replaces the list of
+    spend: Vec<(String, Limit)>,
+    /// Resource to charge together with each grant, such as 'tenant:{lane}'; adds to the list of
     /// budgets (repeatable)
     #[arg(long, value_parser = parse_budget, value_name = "NAME")]
     budget: Vec<String>,
-    /// Like --budget, but never rejects a request; replaces the list of shadow budgets (repeatable)
+    /// Like --budget, but never rejects a request; adds to the list of shadow budgets (repeatable)
     #[arg(long, value_parser = parse_budget, value_name = "NAME")]
     shadow_budget: Vec<String>,
     /// Let the resources of every region use this global budget; the same as regional_copies=true
     #[arg(long)]
     regional_copies: bool,
+    /// Template to follow as a plan. The resource keeps its usage and its own fields; plan=null leaves
+    /// the plan
+    #[arg(long, value_parser = resource_name, add = template_names(), value_name = "NAME")]
+    plan: Option<String>,
+    /// Own field that is to follow the template or plan again, such as budgets or limits.rpm, or * for
+    /// all (repeatable)
+    #[arg(long, value_name = "PATH")]
+    follow: Vec<String>,
     /// Flags of `create` that have only the form KEY=VALUE here
     #[arg(long = "lane", aliases = ["usage-days", "fail-fast", "adaptive"], num_args = 0..=1, default_missing_value = "", action = clap::ArgAction::Append, hide = true)]
     create_only: Vec<String>,
@@ -127,8 +137,11 @@ fn parse_setting(text: &str) -> Result<Setting, InvalidSetting> {
         return Err(InvalidSetting::Syntax);
     }
     // `prices.quota` refers to a limit with that name.
-    if key.strip_prefix("prices.").is_some_and(|field| !is_limit_field(field)) {
-        return Ok(Setting { path, value: (text != "null").then_some(text).into() });
+    if key == "plan" || key.strip_prefix("prices.").is_some_and(|field| !is_limit_field(field)) {
+        return Ok(Setting {
+            path,
+            value: (text != "null").then_some(text.trim_matches('"')).into(),
+        });
     }
     if !WHOLE.contains(&key)
         && path.first().is_some_and(|first| !SECTIONS.contains(&first.as_str()))
@@ -137,7 +150,8 @@ fn parse_setting(text: &str) -> Result<Setting, InvalidSetting> {
     }
 
     let value = match (number::parse(text), serde_json::from_str(text)) {
-        (Ok(n), _) => n.into(),
+        // A decimal point matters for money.
+        (Ok(n), _) if !text.contains('.') => n.into(),
         (_, Ok(value @ (Value::Null | Value::Bool(_) | Value::String(_)))) => value,
         _ => text.into(),
     };
@@ -154,8 +168,19 @@ fn parse_setting(text: &str) -> Result<Setting, InvalidSetting> {
     }
 }
 
+/// Spells a path as the API does. As in a key, `limits.` may be omitted.
+fn full_path(path: &str) -> String {
+    let first = path.split('.').next().unwrap_or_default();
+    let mut fields = SECTIONS.iter().chain(&WHOLE).chain(&LISTS);
+    if path == "*" || fields.any(|it| *it == first) {
+        path.to_owned()
+    } else {
+        format!("limits.{path}")
+    }
+}
+
 fn is_limit_field(field: &str) -> bool {
-    relaxed::convert::<LimitUpdate>(&json!({field: null}), Rules::SETTINGS).is_ok()
+    relaxed::convert::<LimitPatch>(&json!({field: null}), Rules::SETTINGS).is_ok()
 }
 
 /// Splits `LANE.FIELD` from the right, because the name of a lane may contain dots.
@@ -173,7 +198,37 @@ fn lane_path(key: &str) -> Vec<String> {
 
 impl Settings {
     /// Builds the merge patch.
-    pub fn update(&self) -> Result<ResourceUpdate, Failed> {
+    pub fn update(&self) -> Result<ResourcePatch, Failed> {
+        let mut update: ResourcePatch =
+            amounts::convert(&self.written()?, Rules::SETTINGS).map_err(usage_error)?;
+        spend::spell_small(&mut update, |path| {
+            self.spend.iter().any(|(name, _)| path == format!("limits.{name}.quota"))
+        });
+        update.follow = self.follow.iter().map(|path| full_path(path)).collect();
+        Ok(update)
+    }
+
+    /// Returns true if the completed patch has a list of budgets that was read.
+    pub fn adds_budgets(&self) -> bool {
+        !self.budget.is_empty() || !self.shadow_budget.is_empty()
+    }
+
+    /// Lets a preset's burst follow the template together with its quota.
+    pub fn follow_bursts(update: &mut ResourcePatch, resource: &ResourceView) {
+        let adaptive = view::is_adaptive(resource);
+        for (name, limit) in &resource.limits {
+            let is_presets =
+                presets::rescaled_burst(name, limit, limit.quota, adaptive, adaptive).is_some();
+            if is_presets && update.follow.contains(&format!("limits.{name}.quota")) {
+                // The server stores the shape of the bucket together with a burst.
+                let fields = ["burst", "algorithm", "overdraft"];
+                update.follow.extend(fields.map(|field| format!("limits.{name}.{field}")));
+            }
+        }
+    }
+
+    /// Returns the merge patch with its values as the user wrote them.
+    fn written(&self) -> Result<Value, Failed> {
         if !self.create_only.is_empty() {
             let text = "instead of --lane, --usage-days, --fail-fast and --adaptive, `set` takes \
                 lanes.LANE.FIELD=N, usage_days=N, queue.fail_fast=true and feedback.adaptive=true";
@@ -182,6 +237,7 @@ impl Settings {
         let mut patch = Map::new();
         patch.extend(self.grants.map(|mode| ("grants".to_owned(), json!(Grants::from(mode)))));
         patch.extend(self.regional_copies.then(|| ("regional_copies".to_owned(), json!(true))));
+        patch.extend(self.plan.as_ref().map(|plan| ("plan".to_owned(), json!(plan))));
         for (field, names) in [("budgets", &self.budget), ("shadow_budgets", &self.shadow_budget)] {
             patch.extend((!names.is_empty()).then(|| (field.to_owned(), json!(names))));
         }
@@ -202,44 +258,36 @@ impl Settings {
                 Failed::new(Exit::Usage, format!("{} is set more than once", path.join(".")))
             })?;
         }
-        self.check_prices()
-            .and_then(|()| relaxed::convert(&Value::Object(patch), Rules::SETTINGS))
-            .map_err(|error| Failed::new(Exit::Usage, error.to_string()))
+        Ok(patch.into())
     }
 
-    fn check_prices(&self) -> Result<(), Mismatch> {
-        for Setting { path, value } in &self.settings {
-            if let [section, key] = path.as_slice() {
-                let warnings = spend::check(&json!({section: {key: value}}))?;
-                warnings.iter().for_each(|warning| warn(&warning.to_string()));
-            }
+    fn check_money(&self, resource: &ResourceView) -> Result<(), Failed> {
+        let stored = json!(resource);
+        let costs: Vec<_> = resource.limits.values().filter_map(|it| it.cost.as_deref()).collect();
+        let preset_costs = presets::resembles(resource).then_some(costs.as_slice());
+        let mut doubts = spend::check(&self.written()?, &stored).map_err(usage_error)?;
+        // A price that the resource has already is known to be in use.
+        for price in self.price.chunks(1) {
+            let is_new = price.iter().all(|(key, _)| !resource.prices.contains_key(key));
+            doubts.extend(spend::price_doubts(price, preset_costs.filter(|_| is_new)));
         }
-        Ok(())
+        doubts::check(&doubts, &stored)
     }
 
     /// Checks the patch against the current definition, and completes it.
     pub fn complete(
         &self,
-        update: &mut ResourceUpdate,
-        resource: &ResourceDetail,
+        update: &mut ResourcePatch,
+        resource: &ResourceView,
     ) -> Result<(), Failed> {
         self.limits.complete(update, resource)?;
-        for (name, change) in &update.limits {
-            let Some(change) = change else { continue };
-            let cost = change.cost.as_ref().or(resource.limits.get(name).map(|it| &it.cost));
-            if is_money(name, cost.and_then(Option::as_deref))
-                && self.spend.iter().all(|(flag, _)| flag != name)
-                && let Some(warning) = change.quota.flatten().and_then(spend::amount_warning)
-            {
-                warn(&format!("{name}.quota: {warning}"));
-            }
+        self.check_money(resource)?;
+        for (name, limit) in &self.spend {
+            check_not_capped(name, limit, update, resource)?;
+            inherit_time_zone(name, update, resource);
         }
-        for (key, price) in &self.price {
-            let is_new = view::is_adaptive(resource) && !resource.prices.contains_key(key);
-            let unused = spend::unused_price(key).filter(|_| is_new);
-            unused.into_iter().chain(spend::unit_price(key, *price)).for_each(|text| warn(&text));
-        }
-        self.spend.iter().for_each(|(name, _)| join_other_caps(name, update, resource));
+        add_budgets(&mut update.budgets, &self.budget, &resource.budgets);
+        add_budgets(&mut update.shadow_budgets, &self.shadow_budget, &resource.shadow_budgets);
         prefer_limits(update, resource);
         if !self.spend.is_empty() && has_budgets(update, resource) {
             return Err(Failed::new(Exit::Usage, spend::NEEDS_BUDGET));
@@ -248,39 +296,65 @@ impl Settings {
         if !self.spend.is_empty() && view::is_adaptive(resource) {
             warn(&format!("{} looks like a preset: {}", resource.name, spend::NEEDS_BUDGET));
         }
-        complete(update, resource)
+        complete(update, resource)?;
+        let caps = self.spend.iter().map(|(name, _)| name.as_str());
+        for name in self.limits.limits().map(|(name, _)| name).chain(caps) {
+            if let Some((Some(change), limit)) =
+                update.limits.get_mut(name).zip(resource.limits.get(name))
+            {
+                omit_implied(change, limit);
+            }
+        }
+        Ok(())
     }
 }
 
-/// Gives a new limit from `--spend` the time zone of the other caps, and warns if one of them has the
-/// same period.
-fn join_other_caps(name: &str, update: &mut ResourceUpdate, resource: &ResourceDetail) {
-    let is_cap = |(other, limit): &(&String, &LimitDetail)| {
+/// Turns the budgets of a flag into the whole list, or into no change if the list has them all.
+fn add_budgets(field: &mut Option<Option<Vec<String>>>, added: &[String], current: &[String]) {
+    if added.is_empty() {
+        return;
+    }
+    let mut list = current.to_vec();
+    for entry in added {
+        if !list.contains(entry) {
+            list.push(entry.clone());
+        }
+    }
+    *field = (list != current).then_some(Some(list));
+}
+
+/// Omits the fields that a flag such as `--rate 200/1m` only implies, if the limit has them already.
+/// They then go on following the template.
+fn omit_implied(change: &mut LimitPatch, limit: &LimitView) {
+    change.kind.take_if(|kind| json!(kind) == json!(limit.kind));
+    change.cost.take_if(|cost| *cost == limit.cost);
+    // A burst needs its algorithm.
+    if change.burst.is_none() {
+        change.algorithm.take_if(|algorithm| json!(algorithm) == json!(limit.algorithm));
+    }
+}
+
+fn usage_error(why: Mismatch) -> Failed {
+    Failed::new(Exit::Usage, why.to_string())
+}
+
+/// Gives a new limit from `--spend` the time zone of the other caps.
+fn inherit_time_zone(name: &str, update: &mut ResourcePatch, resource: &ResourceView) {
+    let is_cap = |(other, limit): &(&String, &LimitView)| {
         *other != name && limit.cost.as_deref() == Some(SPEND)
     };
-    let caps: Vec<_> = resource.limits.iter().filter(is_cap).collect();
-    let zone = caps.iter().find_map(|(other, limit)| {
-        let new = update.limits.get(*other).and_then(|change| change.as_ref()?.time_zone.clone());
+    let zone = resource.limits.iter().filter(is_cap).find_map(|(other, limit)| {
+        let new = update.limits.get(other).and_then(|change| change.as_ref()?.time_zone.clone());
         new.unwrap_or_else(|| limit.time_zone.clone())
     });
     let Some(Some(change)) = update.limits.get_mut(name) else { return };
     if !resource.limits.contains_key(name) && change.time_zone.is_none() {
         change.time_zone = zone.map(Some);
     }
-
-    let period = json!(change.period);
-    for (other, limit) in caps {
-        if json!(limit.period) == period && !update.limits.contains_key(other) {
-            warn(&format!(
-                "the limit {other} still caps the same spend at {}. To change that one, set {other}.quota, in millionths",
-                spend::units(limit.quota, true)
-            ));
-        }
-    }
 }
 
 /// Returns true if the resource names any budget after the update.
-fn has_budgets(update: &ResourceUpdate, resource: &ResourceDetail) -> bool {
+fn has_budgets(update: &ResourcePatch, resource: &ResourceView) -> bool {
     [(&update.budgets, &resource.budgets), (&update.shadow_budgets, &resource.shadow_budgets)]
         .into_iter()
         .filter_map(|(new, old)| new.as_ref().map_or(Some(old), Option::as_ref))
@@ -288,7 +362,7 @@ fn has_budgets(update: &ResourceUpdate, resource: &ResourceDetail) -> bool {
 }
 
 /// Makes `prices=null` remove a limit of that name, as it did before the setting existed.
-fn prefer_limits(update: &mut ResourceUpdate, resource: &ResourceDetail) {
+fn prefer_limits(update: &mut ResourcePatch, resource: &ResourceView) {
     macro_rules! redirect {
         ($($field:ident),*) => {$(
             let name = stringify!($field);
@@ -298,11 +372,11 @@ fn prefer_limits(update: &mut ResourceUpdate, resource: &ResourceDetail) {
             }
         )*};
     }
-    redirect!(prices, budgets, shadow_budgets, usage_days, regional_copies);
+    redirect!(prices, budgets, shadow_budgets, usage_days, regional_copies, plan);
 }
 
 /// Rejects misspelled names, and fills in the fields that follow from the changes.
-fn complete(update: &mut ResourceUpdate, resource: &ResourceDetail) -> Result<(), Failed> {
+fn complete(update: &mut ResourcePatch, resource: &ResourceView) -> Result<(), Failed> {
     for (name, change) in &mut update.limits {
         match (resource.limits.get(name), change) {
             (Some(limit), Some(change)) => switch_window(change, limit),
@@ -333,21 +407,22 @@ fn complete(update: &mut ResourceUpdate, resource: &ResourceDetail) -> Result<()
 
 /// Keeps a preset's bursts in proportion to new quotas. It also switches them with
 /// `feedback.adaptive`, because the large bursts of an adaptive preset are safe only under a pace.
-fn rescale_bursts(update: &mut ResourceUpdate, resource: &ResourceDetail) {
+fn rescale_bursts(update: &mut ResourcePatch, resource: &ResourceView) {
     let was_adaptive = view::is_adaptive(resource);
     let set = update.feedback.and_then(|patch| patch.map_or(Some(None), |patch| patch.adaptive));
     let adaptive = set.map_or(was_adaptive, Option::unwrap_or_default);
 
     for (name, limit) in &resource.limits {
         let change = update.limits.get(name).cloned();
-        let Some(mut change) = change.unwrap_or(Some(LimitUpdate::default())) else { continue };
+        let Some(mut change) = change.unwrap_or(Some(LimitPatch::default())) else { continue };
         let keeps_shape = change.burst.is_none()
             && change.window_ms.is_none()
             && change.algorithm.is_none()
             && change.kind.is_none();
         let quota = change.quota.flatten().unwrap_or(limit.quota);
         let burst = presets::rescaled_burst(name, limit, quota, was_adaptive, adaptive);
-        if keeps_shape && burst.is_some() && burst != limit.burst {
+        // An own quota must not get the burst of the template's next quota.
+        if keeps_shape && burst.is_some() && (burst != limit.burst || change.quota.is_some()) {
             change.burst = Some(burst);
             update.limits.insert(name.clone(), Some(change));
         }
@@ -355,9 +430,9 @@ fn rescale_bursts(update: &mut ResourceUpdate, resource: &ResourceDetail) {
 }
 
 /// Resets the fields that no longer apply when a limit changes between a window and a period.
-fn switch_window(change: &mut LimitUpdate, limit: &LimitDetail) {
+fn switch_window(change: &mut LimitPatch, limit: &LimitView) {
     if limit.period.is_none() && change.period.flatten().is_some() {
-        change.algorithm.get_or_insert(Some(RateAlgorithm::FixedWindow));
+        change.algorithm.get_or_insert(Some(Algorithm::FixedWindow));
         change.window_ms.get_or_insert(None);
         change.burst.get_or_insert(None);
         change.overdraft.get_or_insert(None);

@@ -1,19 +1,21 @@
 //! Money in definitions.
 //!
-//! `--price` and `--spend`, and their keys in a file, take whole currency. The fields of the API
-//! take millionths. Mixing them up is wrong by a factor of a million, so a field that looks like
-//! whole currency gets an error or a warning.
+//! `--price` and `--spend`, and their keys in a file, take currency. The fields of the API take
+//! millionths, or currency with a decimal point. The server rejects an integer that looks like
+//! currency. This module rejects the mistakes that show only in the spelling of a file or an argument.
 
-use ratequeue_api::LimitConfig;
-use ratequeue_api::config::RateAlgorithm;
+use ratequeue_api::Limit;
+use ratequeue_api::config::Algorithm;
+use ratequeue_api::currency::WithCurrency;
 use ratequeue_api::resource::Kind;
-use ratequeue_input::{money, number};
+use ratequeue_input::money;
 use ratequeue_limiter::SPEND;
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use super::doubts::Doubt;
 use crate::cli::output::warn;
-use crate::document::relaxed::Mismatch;
-use crate::http::money::{AMOUNT_PLAUSIBLE_MIN, NAME_PREFIX, is_money};
+use crate::document::amounts::{self, NAME_PREFIX, PRICE_PLAUSIBLE_MIN};
+use crate::document::relaxed::{Mismatch, Rules};
 
 /// The error for `--spend` on a resource that is not a budget, where it would never limit.
 pub const NEEDS_BUDGET: &str = "only a budget limits spend, so --spend (`spend` in a file) does not \
@@ -31,8 +33,6 @@ const PRESET_PRICES: [&str; 9] = [
     "one",
     "load",
 ];
-/// A price below this many millionths was probably meant as whole currency, or for one token.
-const PRICE_PLAUSIBLE_MIN: u64 = 1_000;
 /// A price `one` below this was probably meant for one request, and not for a million.
 const REQUEST_PRICE_PLAUSIBLE_MIN: u64 = 1_000_000;
 
@@ -42,11 +42,11 @@ pub fn parse_price(text: &str) -> Result<(String, u64), String> {
         "expected KEY=AMOUNT, such as input=2.50. A comma separates prices, so an amount has none",
     )?;
     let key = key.trim();
-    Ok((key.to_owned(), money::parse(amount).map_err(|why| format!("{key}: {why}"))?))
+    Ok((key.to_owned(), money::parse(amount).map_err(|why| format!("{key}={amount}: {why}"))?))
 }
 
 /// Parses a cap such as `100/month`, and returns the limit with its name.
-pub fn parse_spend(text: &str) -> Result<(String, LimitConfig), String> {
+pub fn parse_spend(text: &str) -> Result<(String, Limit), String> {
     let expected = "expected an amount per minute, hour, day, week or month, such as 100/month";
     let (amount, period) = text.split_once('/').ok_or(expected)?;
     let period = period.trim().to_ascii_lowercase();
@@ -55,8 +55,8 @@ pub fn parse_spend(text: &str) -> Result<(String, LimitConfig), String> {
         return Err("expected an amount above 0. To stop all spending, pause the budget".into());
     }
 
-    let mut limit = LimitConfig::new(Kind::Rate, quota);
-    limit.algorithm = Some(RateAlgorithm::FixedWindow);
+    let mut limit = Limit::new(Kind::Rate, quota);
+    limit.algorithm = Some(Algorithm::FixedWindow);
     limit.period = Some(serde_json::from_value(period.as_str().into()).map_err(|_| expected)?);
     limit.cost = Some(SPEND.to_owned());
     if let Some(meant) = money::without_grouping(amount) {
@@ -79,23 +79,32 @@ pub fn parse_budget(text: &str) -> Result<String, &'static str> {
     Ok(text.to_owned())
 }
 
-/// Returns a warning if a preset's loads never have the dimension that a price is for.
-pub fn unused_price(key: &str) -> Option<String> {
-    (!PRESET_PRICES.contains(&key)).then(|| {
-        format!(
-            "the price {key} applies only to loads with that dimension. For a preset, the clients and the proxy send input, output, cache_read, cache_write and cache_write_1h"
-        )
-    })
-}
-
-/// Returns a warning if a price that was given in whole currency looks like that of a single unit.
-pub fn unit_price(key: &str, price: u64) -> Option<String> {
-    let plausible_min =
-        if key == "one" { REQUEST_PRICE_PLAUSIBLE_MIN } else { PRICE_PLAUSIBLE_MIN };
-    (1..plausible_min).contains(&price).then(|| {
-        let shown = money::show(price);
-        format!("prices are per million units. For {shown} per unit, write {key}={price}")
-    })
+/// Finds the doubtful prices of `--price`, or of `price` in a file. For a preset, `preset_costs` has
+/// the costs of its limits.
+pub fn price_doubts(prices: &[(String, u64)], preset_costs: Option<&[&str]>) -> Vec<Doubt> {
+    let doubt = |(key, price): &(String, u64)| {
+        let shown = money::show(*price);
+        let plausible_min =
+            if key == "one" { REQUEST_PRICE_PLAUSIBLE_MIN } else { PRICE_PLAUSIBLE_MIN };
+        let is_sent = |costs: &[&str]| PRESET_PRICES.iter().chain(costs).any(|it| it == key);
+        let (why, condition) = if !preset_costs.is_none_or(is_sent) {
+            let why = "for a preset, the clients and the proxy send input, output, cache_read, \
+                cache_write and cache_write_1h, so this price would apply to nothing";
+            (why.to_owned(), "If your own loads have this dimension".to_owned())
+        } else if (1..plausible_min).contains(price) {
+            let why =
+                format!("prices are per million units. For {shown} per unit, write {key}={price}");
+            (why, format!("For {shown} per million"))
+        } else {
+            return None;
+        };
+        let error = format!(
+            "price {key}: {why}. {condition}, use `set` with prices.{key}={shown}, or a file with \
+             prices: {{{key}: \"{shown}\"}}"
+        );
+        Some(Doubt { path: vec!["prices".to_owned(), key.clone()], value: json!(price), error })
+    };
+    prices.iter().filter_map(doubt).collect()
 }
 
 /// Formats the units of a limit.
@@ -103,52 +112,34 @@ pub fn units(n: u64, counts_spend: bool) -> String {
     if counts_spend { money::show(n) } else { n.to_string() }
 }
 
-/// Returns a warning if the quota or usage of a limit on spend looks like whole currency.
-pub fn amount_warning(n: u64) -> Option<String> {
-    warning(n, AMOUNT_PLAUSIBLE_MIN)
+/// Spells the small amounts of a request as currency, where their unit is beyond doubt: they come
+/// from `--spend`, or from a read. Other amounts stay integers, which every server accepts.
+pub fn spell_small(request: &mut impl WithCurrency, is_certain: impl Fn(&str) -> bool) {
+    let tree = json!(request);
+    let small = amounts::of(&tree).filter(|it| it.too_small().is_some() && it.is_money(&[&tree]));
+    let paths = small.map(|it| it.path.join(".")).filter(|path| is_certain(path));
+    request.currency_mut().extend(paths);
 }
 
-fn warning(n: u64, plausible_min: u64) -> Option<String> {
-    (1..plausible_min).contains(&n).then(|| {
-        format!("money is in millionths, so {n} means {}. For {n}.00, write {n}M", money::show(n))
-    })
-}
-
-/// Checks the money in a definition or patch as the user wrote it, and returns warnings.
-pub fn check(definition: &Value) -> Result<Vec<Mismatch>, Mismatch> {
-    let section = |name| definition.get(name).and_then(Value::as_object).into_iter().flatten();
-    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let at = |path: &[&str], message| Mismatch {
-        path: path.iter().map(|key| (*key).to_owned()).collect(),
-        message,
-    };
-
-    let mut warnings = Vec::new();
-    for (key, price) in section("prices") {
-        let (text, path) = (text(price), ["prices", key]);
-        let whole = number::amount(&text).ok();
-        let warning = whole.and_then(|n| warning(n, PRICE_PLAUSIBLE_MIN));
-        if let Ok(meant) = money::parse(&text)
-            && (whole.is_none() || warning.is_some() && text.contains('.'))
-        {
+/// Checks the money of a file or of arguments, as the user wrote it. `current` is the definition
+/// that it changes, if any.
+pub fn check(written: &Value, current: &Value) -> Result<Vec<Doubt>, Mismatch> {
+    let mut doubts = Vec::new();
+    for amount in amounts::of(written) {
+        let is_money = amount.is_money(&[written, current]);
+        if amount.currency(written, Rules::FILE)?.is_some() && !is_money {
+            return Err(amount.not_money());
+        }
+        if let Some(n) = amount.zero_fraction().filter(|_| is_money) {
+            let millionths =
+                if n < 1_000_000 { format!("\"{}\"", money::show(n)) } else { n.to_string() };
             let message = format!(
-                "prices are in millionths, and a dot does not group digits: write {meant} for {}. The flag --price, and the key `price` in a file, take whole currency",
-                money::show(meant)
+                "{} is ambiguous, because a zero fraction also spells a whole number of millionths. \
+                 For {n}.00, write {n}M. For {n} millionths, write {millionths}",
+                amount.value
             );
-            return Err(at(&path, message));
-        }
-        let advice = "or use --price (`price` in a file), which takes whole currency";
-        warnings.extend(warning.map(|message| at(&path, format!("{message}, {advice}"))));
-    }
-    for (name, limit) in section("limits") {
-        let counts_spend = is_money(name, limit.get("cost").and_then(Value::as_str));
-        let Some(quota) = limit.get("quota").filter(|_| counts_spend).map(text) else { continue };
-        let path = ["limits", name, "quota"];
-        if let Ok(n) = number::amount(&quota) {
-            warnings.extend(amount_warning(n).map(|message| at(&path, message)));
-        } else if let Ok(meant) = money::parse(&quota) {
-            return Err(at(&path, format!("spend is in millionths: write {meant} for {quota}")));
+            doubts.push(Doubt::new(amount.mismatch(message), n));
         }
     }
-    Ok(warnings)
+    Ok(doubts)
 }

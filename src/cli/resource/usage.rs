@@ -1,24 +1,27 @@
 //! `ratequeue resource usage` and `set-usage`.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use ratequeue_api::ErrorCode;
 use ratequeue_api::client::ClientError;
-use ratequeue_api::usage::{self, LaneLimit, LaneLimits};
+use ratequeue_api::usage::{self, LaneLimit, LaneLimits, UsageUpdate};
 use ratequeue_input::{money, number};
+use serde_json::{Map, Value, json};
 
-use super::{pace, spend, worldwide};
+use super::instance::MayCreate;
+use super::{doubts, pace, spend, worldwide};
 use crate::cli::completions::resource_names;
 use crate::cli::names::{lane_or_text, resource_name, resource_or_text, text_of};
-use crate::cli::output::{cell, json, notes, print, table, warn};
+use crate::cli::output::{cell, json, notes, print, table};
 use crate::cli::{Server, duration, failed};
+use crate::document::amounts;
+use crate::document::relaxed::{Mismatch, Rules};
 use crate::exit::{Exit, Failed};
 
 const EXAMPLES: &str = "\
 Examples:
   ratequeue resource set-usage llm month=250000
-  ratequeue resource set-usage llm month=0 --lane acme";
+  ratequeue resource set-usage llm month=0 --lane acme
+  ratequeue resource set-usage tenant:acme spend_per_month=42.50";
 
 /// Show the used and remaining quota of a resource or a lane
 ///
@@ -50,9 +53,12 @@ pub struct SetUsage {
     name: String,
     #[command(flatten)]
     target: Target,
-    /// Units in use, at most the quota. Spend is in millionths, so 12.5M is 12.50
+    /// Units in use. Spend is currency, such as 12.50, or millionths, such as 12M. Only spend can
+    /// exceed the quota
     #[arg(required = true, value_parser = parse_used, value_name = "LIMIT=N")]
-    used: Vec<(String, u64)>,
+    used: Vec<(String, String)>,
+    #[command(flatten)]
+    may_create: MayCreate,
     /// Set the ceilings of this lane instead of the limits
     #[arg(long, value_parser = lane_or_text, value_name = "NAME")]
     lane: Option<String>,
@@ -67,16 +73,12 @@ struct Target {
     server: Server,
 }
 
-fn parse_used(text: &str) -> Result<(String, u64), String> {
-    let expected = "expected LIMIT=N with a whole number, such as tpm=0";
-    let (limit, amount) = text.split_once('=').ok_or(expected)?;
-    let units = number::amount(amount).map_err(|_| match money::parse(amount) {
-        Ok(meant) => {
-            format!("{expected}. A budget's spend is in millionths: write {meant} for {amount}")
-        }
-        Err(_) => expected.to_owned(),
-    })?;
-    Ok((limit.to_owned(), units))
+fn parse_used(text: &str) -> Result<(String, String), &'static str> {
+    let is_amount = |text| number::amount(text).is_ok() || money::parse(text).is_ok();
+    let (limit, amount) = text.split_once('=').filter(|(_, amount)| is_amount(amount)).ok_or(
+        "expected LIMIT=N with a whole number, such as tpm=0, or for spend with currency, such as 2.50",
+    )?;
+    Ok((limit.to_owned(), amount.to_owned()))
 }
 
 impl Usage {
@@ -94,22 +96,28 @@ impl Usage {
 
 impl SetUsage {
     pub async fn run(self) -> Result<Exit, Failed> {
-        let mut used = BTreeMap::new();
-        for (limit, units) in &self.used {
-            if used.insert(limit.as_str(), *units).is_some() {
+        let mut used = Map::new();
+        for (limit, amount) in &self.used {
+            if used.insert(limit.clone(), json!(amount)).is_some() {
                 return Err(Failed::new(Exit::Usage, format!("{limit} is set more than once")));
             }
         }
-        let (client, lane) = (self.target.server.client()?, self.lane.as_deref());
-        let result = client.set_usage(&self.name, lane, used.clone()).await;
-        for (name, limit) in result.iter().flat_map(|usage| &usage.limits) {
-            let amount = used.get(name.as_str()).filter(|_| limit.counts_spend);
-            if let Some(warning) = amount.copied().and_then(spend::amount_warning) {
-                warn(&format!("{name}: {warning}"));
-            }
+        let written = json!({"used": used, "lane": self.lane});
+        let update: UsageUpdate = amounts::convert(&written, Rules::FILE).map_err(usage_error)?;
+        let client = self.target.server.client()?;
+        if amounts::of(&written).any(|amount| amount.zero_fraction().is_some()) {
+            // Without a definition to read, the name of the limit tells whether it is money.
+            let definition = client.resource(&self.name).await.ok().flatten();
+            let doubts = spend::check(&written, &json!(definition)).map_err(usage_error)?;
+            doubts::check(&doubts, &Value::Null)?;
         }
-        self.target.print(lane, result)
+        self.may_create.check(&client, &self.name).await?;
+        self.target.print(self.lane.as_deref(), client.update_usage(&self.name, &update).await)
     }
+}
+
+fn usage_error(why: Mismatch) -> Failed {
+    Failed::new(Exit::Usage, why.to_string())
 }
 
 impl Target {

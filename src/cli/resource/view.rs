@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratequeue_api::ResourceDetail;
-use ratequeue_api::detail::LimitDetail;
-use ratequeue_api::lane::{LaneDetail, LaneStats};
+use ratequeue_api::ResourceView;
+use ratequeue_api::lane::{LaneStats, LaneView};
+use ratequeue_api::view::LimitView;
 use ratequeue_input::money;
 use ratequeue_limiter::caps::OPEN_QUOTA;
 
+use super::own;
 use super::pace::OPEN;
 use super::spend::units;
 use crate::cli::duration::show;
@@ -19,16 +20,16 @@ use crate::http::money::is_money;
 pub const LIMIT_TITLES: [&str; 8] =
     ["LIMIT", "KIND", "ALGORITHM", "QUOTA", "WINDOW", "BURST", "COST", "TRUE-UP"];
 
-pub fn is_adaptive(resource: &ResourceDetail) -> bool {
+pub fn is_adaptive(resource: &ResourceView) -> bool {
     resource.feedback.is_some_and(|feedback| feedback.adaptive)
 }
 
 /// Returns true if a limit's quota only stands for "unknown".
-pub fn is_open(resource: &ResourceDetail, limit: &LimitDetail) -> bool {
+pub fn is_open(resource: &ResourceView, limit: &LimitView) -> bool {
     is_adaptive(resource) && limit.kind == "rate" && limit.quota >= OPEN_QUOTA
 }
 
-pub fn limit_cells(resource: &ResourceDetail, name: &str, limit: &LimitDetail) -> [String; 8] {
+pub fn limit_cells(resource: &ResourceView, name: &str, limit: &LimitView) -> [String; 8] {
     let is_open = is_open(resource, limit);
     let counts_spend = is_money(name, limit.cost.as_deref());
     let amount =
@@ -47,16 +48,32 @@ pub fn limit_cells(resource: &ResourceDetail, name: &str, limit: &LimitDetail) -
     ]
 }
 
-pub fn version(resource: &ResourceDetail) -> String {
+pub fn version(resource: &ResourceView) -> String {
     format!("{} (since log index {})", resource.version, resource.effective_index)
 }
 
+/// Returns the template, the plan and the own fields as labeled values, where they apply.
+pub fn inheritance(resource: &ResourceView) -> Vec<(&'static str, String)> {
+    let template = resource.template.as_ref().or(resource.follows.as_ref());
+    let own = if resource.own.is_empty() { "none".to_owned() } else { resource.own.join(", ") };
+    let fields = [
+        ("template", template.cloned()),
+        ("plan", resource.plan.clone()),
+        ("own fields", own::inherits(resource).then_some(own)),
+    ];
+    fields.into_iter().filter_map(|(label, value)| Some((label, value?))).collect()
+}
+
 /// Returns the wait, lease, feedback and grant settings as labeled values.
-pub fn timing(resource: &ResourceDetail) -> Vec<(&'static str, String)> {
-    let ResourceDetail { queue, lease, feedback, .. } = resource;
+pub fn timing(resource: &ResourceView) -> Vec<(&'static str, String)> {
+    let ResourceView { queue, lease, feedback, .. } = resource;
     let ttl = format!("{} (max {})", show(lease.default_ttl_ms), show(lease.max_ttl_ms));
+    let mut wait = show(queue.max_wait_ms);
+    if resource.uncapped_waits {
+        wait = format!("a request's own timeout, or {wait} without one");
+    }
     let mut fields = vec![
-        ("max wait", show(queue.max_wait_ms) + if resource.fail_fast { ", fail fast" } else { "" }),
+        ("max wait", wait + if queue.fail_fast { ", fail fast" } else { "" }),
         ("claim timeout", show(queue.claim_ms)),
         ("lease TTL", ttl),
     ];
@@ -70,8 +87,8 @@ pub fn timing(resource: &ResourceDetail) -> Vec<(&'static str, String)> {
 }
 
 /// Returns the budgets, prices and usage retention as labeled values, where they are set.
-pub fn accounting(resource: &ResourceDetail) -> Vec<(&'static str, String)> {
-    let ResourceDetail { budgets, shadow_budgets, prices, usage_days, .. } = resource;
+pub fn accounting(resource: &ResourceView) -> Vec<(&'static str, String)> {
+    let ResourceView { budgets, shadow_budgets, prices, usage_days, .. } = resource;
     let mut fields: Vec<_> = budgets.iter().map(|entry| ("budget", entry.clone())).collect();
     fields.extend(shadow_budgets.iter().map(|entry| ("shadow budget", entry.clone())));
     if !prices.is_empty() {
@@ -92,7 +109,7 @@ pub fn fields(fields: &[(&str, String)]) -> String {
 /// Formats the configured and the active lanes after a blank line, or nothing if there are none.
 /// Without `stats`, the usage columns are omitted.
 pub fn lanes(
-    settings: &BTreeMap<String, LaneDetail>,
+    settings: &BTreeMap<String, LaneView>,
     stats: Option<&BTreeMap<String, LaneStats>>,
 ) -> String {
     let active = stats.into_iter().flat_map(BTreeMap::keys);
@@ -101,7 +118,7 @@ pub fn lanes(
         return String::new();
     }
 
-    let default = LaneDetail::default();
+    let default = LaneView::default();
     let rows = names.into_iter().map(|name| {
         let covers = |key: &str| key.strip_suffix('*').is_some_and(|it| name.starts_with(it));
         let by_prefix =

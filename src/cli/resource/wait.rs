@@ -1,61 +1,60 @@
-//! The `max_wait` that `--rate` and `--load-rate` need.
+//! The `max_wait` that a slow `--rate` or `--load-rate` needs.
 //!
-//! A sliding window frees its units a little later than one window after their grant. Under the
-//! default of a minute, the 21st request of a burst under `20/1m` would therefore time out.
+//! Unless someone has set `max_wait`, a request without a timeout waits ten minutes. Under `5/1h`, the
+//! sixth request would therefore never be served. Such a definition gets the largest `max_wait`, which
+//! shortens no caller's own timeout.
 
-use ratequeue_api::{Queue, ResourceConfig, ResourceDetail};
-use ratequeue_limiter::caps::DURATION_MS_MAX;
+use ratequeue_api::{Resource, ResourcePatch, ResourceView};
+use ratequeue_limiter::caps::{DURATION_MS_MAX, WAIT_MS_DEFAULT};
 
 use crate::cli::output::warn;
 
 /// The limits that the two flags add.
-pub const LIMITS: [&str; 2] = ["rate", "load_rate"];
+const LIMITS: [&str; 2] = ["rate", "load_rate"];
 
-/// The windows of those limits, unless the definition has chosen its wait.
-fn windows_ms(config: &ResourceConfig) -> impl Iterator<Item = u64> {
-    let limits = LIMITS.iter().filter(|_| config.queue.max_wait_ms.is_none());
-    let limits = limits.filter_map(|name| config.limits.get(*name));
-    limits.filter(|limit| limit.algorithm.is_none()).filter_map(|limit| limit.window_ms)
+/// The time until a full limit frees a unit. A sliding window takes a little longer than its window.
+fn needed_ms(window_ms: u64, quota: u64, is_bucket: bool) -> u64 {
+    if is_bucket { window_ms / quota.max(1) } else { window_ms.saturating_add(window_ms / 12) }
 }
 
-fn needed_ms(window_ms: u64) -> u64 {
-    window_ms.saturating_add(window_ms / 12)
-}
-
-/// Adds the few seconds that a window of a minute needs. An existing resource that lacks them stays
-/// as it is.
-pub fn extended(config: &ResourceConfig, current: Option<&ResourceDetail>) -> ResourceConfig {
-    let (mut config, default_ms) = (config.clone(), Queue::default().max_wait_ms);
-    let needed = windows_ms(&config).filter(|ms| *ms <= default_ms).map(needed_ms).max();
-    let needed = needed.filter(|ms| *ms > default_ms);
-    if current.is_none_or(|current| current.queue.max_wait_ms != default_ms) {
-        config.queue.max_wait_ms = config.queue.max_wait_ms.or(needed);
+/// Adds the wait to a definition with a slow rate, unless it sets one or `inherits_wait`.
+pub fn extended(config: &Resource, inherits_wait: impl FnOnce() -> bool) -> Resource {
+    let mut limits = LIMITS.iter().filter_map(|name| config.limits.get(*name));
+    let is_slow = limits.any(|it| {
+        it.window_ms.is_some_and(|ms| needed_ms(ms, it.quota, it.burst.is_some()) > WAIT_MS_DEFAULT)
+    });
+    let mut config = config.clone();
+    if is_slow && config.queue.fail_fast != Some(true) && !inherits_wait() {
+        config.queue.max_wait_ms.get_or_insert(DURATION_MS_MAX);
     }
     config
 }
 
-/// Prints the wait that a longer window needs. Programs rely on the default, so it stays.
-pub fn advise(name: &str, config: &ResourceConfig) {
-    let longest = windows_ms(config).max().filter(|ms| *ms > Queue::default().max_wait_ms);
-    if let Some(window_ms) = longest.filter(|_| config.queue.fail_fast != Some(true)) {
-        let needed = needed_ms(window_ms).min(DURATION_MS_MAX).div_ceil(60_000);
-        warn(&format!(
-            "a request above the quota of {name} times out after a minute. To let it wait for the \
-             next window, set queue.max_wait={needed}m"
-        ));
+/// Like [`extended`], for a patch that changes a window. A wait that someone has set stays, with a
+/// warning if it is too short.
+pub fn extend_patch(update: &mut ResourcePatch, resource: &ResourceView) {
+    let needed = LIMITS.into_iter().filter_map(|name| {
+        let (old, change) = (resource.limits.get(name), update.limits.get(name)?.as_ref()?);
+        let window_ms =
+            change.window_ms?.filter(|ms| old.and_then(|it| it.window_ms) != Some(*ms))?;
+        let is_bucket = old.is_some_and(|it| it.burst.is_some()) || change.burst.is_some();
+        let quota = change.quota.flatten().or(old.map(|it| it.quota))?;
+        Some(needed_ms(window_ms, quota, is_bucket).min(DURATION_MS_MAX))
+    });
+    let needed_ms = needed.max().unwrap_or_default();
+    let is_short = (1..needed_ms).contains(&resource.queue.max_wait_ms);
+    if !is_short || resource.queue.fail_fast || update.queue.is_some() {
+        return;
     }
-}
-
-/// Prints the wait that a new window of an existing resource needs, if its own is too short.
-pub fn advise_change(resource: &ResourceDetail, window_ms: u64) {
-    let (needed_ms, own_ms) =
-        (needed_ms(window_ms).min(DURATION_MS_MAX), resource.queue.max_wait_ms);
-    if (1..needed_ms).contains(&own_ms) && !resource.fail_fast {
-        warn(&format!(
-            "a request above the quota of {} times out before the next window. To let it wait, set \
-             queue.max_wait={}s",
-            resource.name,
-            needed_ms.div_ceil(1000)
-        ));
+    if resource.uncapped_waits {
+        let queue = update.queue.insert(None).insert(Default::default());
+        queue.max_wait_ms = Some(Some(DURATION_MS_MAX));
+        return;
     }
+    warn(&format!(
+        "a request above the quota of {} times out before the next window. To let it wait, set \
+         queue.max_wait={}s",
+        resource.name,
+        needed_ms.div_ceil(1000)
+    ));
 }

@@ -2,14 +2,12 @@
 
 use ratequeue_api::client::Client;
 use ratequeue_api::cluster::ReportView;
-use ratequeue_api::detail::SeriesDetail;
 
 use crate::cli::duration;
 
 /// Returns the lines that follow the usage of such a budget. They omit what the key may not read.
 pub async fn describe(client: &Client, budget: &str) -> String {
-    let (hour, reports) =
-        tokio::join!(client.global_hour_as::<SeriesDetail>(budget), client.reports());
+    let (hour, reports) = tokio::join!(client.global_hour(budget), client.reports());
     let rejections = hour.map(|hour| {
         let series = hour.resources.values().flat_map(|series| &series.rejected_as_budget);
         let rejected: u64 = series.flatten().copied().map(u64::from).sum();

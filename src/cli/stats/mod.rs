@@ -8,8 +8,8 @@ use clap::Args;
 use futures::StreamExt;
 use ratequeue_api::ErrorCode;
 use ratequeue_api::client::Client;
-use ratequeue_api::detail::{LimitStatsDetail, StatsDetail};
 use ratequeue_api::lane::LaneStats;
+use ratequeue_api::watch::{LimitStats, ResourceStats};
 
 use super::completions::resource_names;
 use super::names::{resource_or_text, text_of};
@@ -61,8 +61,8 @@ impl Stats {
             return failures.sum_up(names.len(), "shown");
         }
 
-        let requests = futures::stream::iter(&names)
-            .map(async |name| (name, client.stats_as::<StatsDetail>(name).await));
+        let requests =
+            futures::stream::iter(&names).map(async |name| (name, client.stats(name).await));
         let responses: Vec<_> = requests.buffered(CONCURRENCY).collect().await;
         let (mut all, mut failures) = (BTreeMap::new(), Failures::default());
         for (name, stats) in responses {
@@ -123,7 +123,7 @@ const TITLES: [&str; 13] = [
 ];
 
 /// Formats one row per limit.
-fn rows(all: &BTreeMap<&str, StatsDetail>) -> String {
+fn rows(all: &BTreeMap<&str, ResourceStats>) -> String {
     let rows = all
         .iter()
         .flat_map(|(name, stats)| stats.limits.iter().map(|limit| row(name, stats, limit)));
@@ -137,7 +137,7 @@ const LANE_TITLES: [&str; 8] =
     ["RESOURCE", "LANE", "WEIGHT", "HELD", "WAITING", "GRANTED", "LOAD", "SHARE"];
 
 /// Formats one row per lane after a blank line, or nothing if no resource uses lanes.
-fn lanes(all: &BTreeMap<&str, StatsDetail>) -> String {
+fn lanes(all: &BTreeMap<&str, ResourceStats>) -> String {
     let mut rows = Vec::new();
     for (name, stats) in all {
         let total: u128 = stats.lanes.values().map(|lane| u128::from(lane.granted_load)).sum();
@@ -154,7 +154,7 @@ fn lanes(all: &BTreeMap<&str, StatsDetail>) -> String {
 }
 
 /// Formats one row per ceiling and reserve after a blank line, or nothing if there are none.
-fn lane_limits(all: &BTreeMap<&str, StatsDetail>) -> String {
+fn lane_limits(all: &BTreeMap<&str, ResourceStats>) -> String {
     let mut rows = Vec::new();
     for (name, stats) in all {
         let parts = stats.lane_limits.iter().flat_map(|(lane, it)| usage::lane_rows(lane, it));
@@ -165,7 +165,7 @@ fn lane_limits(all: &BTreeMap<&str, StatsDetail>) -> String {
 }
 
 /// Describes conditions that have no column, because most resources never have them.
-fn notes_of(stats: &StatsDetail) -> impl Iterator<Item = String> {
+fn notes_of(stats: &ResourceStats) -> impl Iterator<Item = String> {
     let recent = |n: u64, what: &str| (n > 0).then(|| format!("{what} in the last 10s: {n}"));
     [
         stats.paused.as_ref().map(|pause| format!("paused {}", resource::describe_pause(pause))),
@@ -188,11 +188,7 @@ fn notes_of(stats: &StatsDetail) -> impl Iterator<Item = String> {
     )
 }
 
-fn row(
-    name: &str,
-    stats: &StatsDetail,
-    (limit, usage): (&String, &LimitStatsDetail),
-) -> Vec<String> {
+fn row(name: &str, stats: &ResourceStats, (limit, usage): (&String, &LimitStats)) -> Vec<String> {
     let rates = stats.throughput;
     let wait = |ms: Option<u64>| cell(ms.map(duration::about));
     let oldest = if stats.queue_depth == 0 {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ratequeue_api::ErrorCode;
 use ratequeue_api::client::{Client, ClientError};
-use ratequeue_api::detail::{ResourceDetail, ResourceSeriesDetail, SeriesDetail};
+use ratequeue_api::series::{ResourceSeries, StatsSeries};
 use serde::Serialize;
 
 use crate::cli::output::{Failures, cell, json, print, table};
@@ -67,7 +67,7 @@ struct Summary {
 }
 
 impl Summary {
-    fn new(all: &SeriesDetail, series: &ResourceSeriesDetail, range: &Range) -> Self {
+    fn new(all: &StatsSeries, series: &ResourceSeries, range: &Range) -> Self {
         let buckets = usize::try_from(range.ms.div_ceil(all.step_ms.max(1))).unwrap_or(usize::MAX);
         let sum = |row: &[Option<u32>]| {
             newest(row, buckets).flatten().copied().map(u64::from).reduce(u64::saturating_add)
@@ -116,8 +116,8 @@ impl Summary {
 
 /// Reads the summary of a resource from its own region, or `None` if it does not exist.
 async fn read(client: &Client, name: &str, range: &Range) -> Result<Option<Summary>, ClientError> {
-    let Some(view) = client.resource_as::<ResourceDetail>(name).await? else { return Ok(None) };
-    let all: SeriesDetail = client.series_as(&view.name, &view.placement, &range.covering).await?;
+    let Some(view) = client.resource(name).await? else { return Ok(None) };
+    let all: StatsSeries = client.series(&view.name, &view.placement, &range.covering).await?;
     Ok(Some(
         all.resources.get(&view.name).map(|it| Summary::new(&all, it, range)).unwrap_or_default(),
     ))
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn a_range_counts_only_its_own_part_of_a_longer_series() {
-        let (mut all, mut series) = (SeriesDetail::default(), ResourceSeriesDetail::default());
+        let (mut all, mut series) = (StatsSeries::default(), ResourceSeries::default());
         all.step_ms = 3_600_000;
         series.timed_out = (0..168).map(|hour| Some(if hour < 120 { 1_000 } else { 1 })).collect();
         let range = Range::parse("2d").unwrap();

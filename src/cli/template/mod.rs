@@ -4,19 +4,17 @@ mod stats;
 
 use clap::{Args, Subcommand};
 use ratequeue_api::client::{Client, ClientError};
-use ratequeue_api::template::TemplateDetail;
-use ratequeue_api::{ErrorCode, ResourceConfig, TemplateConfig};
+use ratequeue_api::template::TemplateView;
 
 use super::completions::template_names;
 use super::messages::failed_or_unsupported;
-use super::output::{Failures, json, print, table, warn};
-use super::resource::definition::Definition;
-use super::resource::fallback::Fallback;
+use super::output::{Failures, cell, json, note, print, table};
+use super::resource::create::Creation;
 use super::resource::impact::Impact;
-use super::resource::regions::Regions;
-use super::resource::settings::Settings;
+use super::resource::set::Update;
+use super::resource::target::{EditFlags, Target};
 use super::resource::view::{self, LIMIT_TITLES, limit_cells};
-use super::resource::{incomplete, inventory, print_changes, print_update, wait};
+use super::resource::{incomplete, inventory, template_not_found};
 use super::{Server, resource_name};
 use crate::exit::{Exit, Failed};
 
@@ -25,6 +23,7 @@ Examples:
   ratequeue template create users --match 'user:*' --rate 60/1m --calendar 1000/day
   ratequeue acquire user:42 -- ./job
   ratequeue template create tenants --match 'tenant:*' --spend 100/month
+  ratequeue template create pro --spend 500/month
   ratequeue template create openai --match 'openai/*' --preset openai";
 
 #[derive(Debug, Subcommand)]
@@ -37,41 +36,33 @@ pub enum Template {
     Delete(Delete),
 }
 
-/// Create a template from a provider preset or from simple limits
+/// Create a template or a plan from a provider preset or from simple limits
 ///
 /// The first acquire of a matching name creates an instance with limits of its own. Fails if the
 /// template exists. `resource apply` also creates templates, from files.
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_arg("plan", |arg| arg.hide(true)))]
 pub struct Create {
     /// Template name
     #[arg(value_parser = resource_name)]
     name: String,
-    /// Resource names to apply to: a prefix followed by *. The longest prefix wins
+    /// Resource names to apply to: a prefix followed by *. The longest prefix wins. A template without
+    /// it is a plan, which applies to the resources that get it with --plan
     #[arg(long = "match", value_name = "PREFIX*")]
-    pattern: String,
+    pattern: Option<String>,
     #[command(flatten)]
-    definition: Definition,
-    /// Print the template as JSON
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    server: Server,
+    creation: Creation,
 }
 
-/// Change individual settings of a template and of all its instances
+/// Change individual settings of a template, and of the names that follow it
 #[derive(Debug, Args)]
+#[command(mut_arg("plan", |arg| arg.hide(true)))]
 pub struct Set {
     /// Template name
     #[arg(value_parser = resource_name, add = template_names())]
     name: String,
     #[command(flatten)]
-    settings: Settings,
-    /// Print the template as JSON
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    server: Server,
+    update: Update,
 }
 
 /// Show a template's settings and its number of instances
@@ -101,8 +92,9 @@ pub struct List {
 
 /// Delete templates and their instances
 ///
-/// The instances lose their usage and pauses, so a tenant's budget starts again at 0. If a template
-/// with a shorter prefix matches them, they return to it instead, and keep their usage.
+/// Deleting instances that have spend, usage of a day or more, or a manual pause needs --discard-usage.
+/// If a template with a shorter prefix matches them, they return to it instead, and keep their usage.
+/// Overrides and the members of a plan keep their settings.
 #[derive(Debug, Args)]
 pub struct Delete {
     /// Template names
@@ -112,6 +104,8 @@ pub struct Delete {
     /// held leases
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    flags: EditFlags,
     #[command(flatten)]
     server: Server,
 }
@@ -134,67 +128,28 @@ fn failed(error: ClientError) -> Failed {
 }
 
 /// Reads a template that must exist.
-async fn fetch(client: &Client, name: &str) -> Result<TemplateDetail, Failed> {
-    client.template(name).await.map_err(failed)?.ok_or_else(|| {
-        let text = format!(
-            "template {name} not found. Run `ratequeue template list` to see all templates."
-        );
-        Failed::new(Exit::Refused, text)
-    })
+async fn fetch(client: &Client, name: &str) -> Result<TemplateView, Failed> {
+    client.template(name).await.map_err(failed)?.ok_or_else(|| template_not_found(name))
 }
 
 impl Create {
     async fn run(self) -> Result<Exit, Failed> {
-        let (name, config) = (&self.name, self.definition.config()?);
-        let client = self.server.client()?;
-        let fallback = Fallback::prepare(&client, [&config]).await.map_err(failed)?;
-        let regions = Regions::fetch(&client, [&config]).await.map_err(failed)?;
-        let create = async |config: &ResourceConfig| {
-            let template = TemplateConfig::new(&self.pattern, wait::extended(config, None));
-            let created = client.create_template(name, &template).await?;
-            wait::advise(&self.pattern, config);
-            let fields = regions.created_template(&template, &created.base.placement);
-            Ok((created, fields))
-        };
-        let (created, fields) = fallback.send(name, &config, create).await.map_err(|error| {
-            if error.code() != Some(ErrorCode::VersionConflict) {
-                return failed(error);
-            }
-            let text = format!(
-                "template {name} already exists. Use `ratequeue template set` to change it."
-            );
-            Failed::new(Exit::Refused, text)
-        })?;
-
-        if self.json {
-            print(&json(&created));
-        } else {
-            print_changes(name, "created", &fields);
+        let name = &self.name;
+        let exit = self.creation.run(Target::Template(name), self.pattern.as_deref()).await?;
+        if self.pattern.is_none() {
+            note(&format!(
+                "{name} has no --match, so it is a plan, which no name follows yet. Add one with \
+                 `ratequeue resource set NAME --plan {name}`"
+            ));
         }
-        let impact = Impact::with_templates(&client).await;
-        impact.written(&self.pattern, None, &created);
-        impact.report().await;
-        Ok(Exit::Done)
+        Ok(exit)
     }
 }
 
 impl Set {
     async fn run(self) -> Result<Exit, Failed> {
-        let mut update = self.settings.update()?;
-        let client = self.server.client()?;
-        let old = fetch(&client, &self.name).await?;
-        self.settings.complete(&mut update, &old)?;
-        let new = client.patch_template(&self.name, &update).await.map_err(failed)?;
-
-        if self.json {
-            print(&json(&new));
-        } else {
-            print_update(&old, &new);
-        }
-        let impact = Impact::new(&client);
-        impact.written(&new.pattern, Some(&old), &new);
-        impact.report().await;
-        Ok(Exit::Done)
+        let read = async |client: &Client| fetch(client, &self.name).await;
+        self.update.run(Target::Template(&self.name), read).await
     }
 }
 
@@ -206,15 +161,19 @@ impl Get {
     }
 }
 
-fn describe(template: &TemplateDetail) -> String {
+fn describe(template: &TemplateView) -> String {
     let mut fields = vec![
         ("name", template.name.clone()),
-        ("match", template.pattern.clone()),
+        ("match", template.pattern.clone().unwrap_or_else(|| "none: this is a plan".to_owned())),
         ("placement", template.placement.clone()),
         ("version", view::version(template)),
-        ("instances", template.instances.to_string()),
-        ("max waiting", template.queue.max_waiting.to_string()),
+        (
+            if template.pattern.is_some() { "instances" } else { "members" },
+            template.instances.to_string(),
+        ),
     ];
+    fields.extend(view::inheritance(template));
+    fields.push(("max waiting", template.queue.max_waiting.to_string()));
     fields.extend(view::timing(template));
     fields.extend(view::accounting(template));
     let limits =
@@ -233,13 +192,13 @@ impl List {
 }
 
 /// Formats one row per limit.
-fn rows(templates: &[TemplateDetail]) -> String {
+fn rows(templates: &[TemplateView]) -> String {
     let mut rows = Vec::new();
     for template in templates {
         for (name, limit) in &template.limits {
             let mut row = vec![
                 template.name.clone(),
-                template.pattern.clone(),
+                cell(template.pattern.as_ref()),
                 template.placement.clone(),
                 template.instances.to_string(),
             ];
@@ -250,30 +209,19 @@ fn rows(templates: &[TemplateDetail]) -> String {
     table(&[&["TEMPLATE", "MATCH", "PLACEMENT", "INSTANCES"], &LIMIT_TITLES[..]].concat(), &rows)
 }
 
-/// Describes the instances that are deleted with a template, if it has any.
-fn loss_warning(template: &TemplateDetail, impact: &Impact) -> Option<String> {
-    let name = &template.name;
-    (template.instances > 0 && impact.template_above(&template.pattern).is_none()).then(|| {
-        format!(
-            "{name}: the usage and pauses of its instances ({}) were deleted too. `ratequeue usage --by lane` shows recorded spend, and `resource set-usage` restores it",
-            template.instances
-        )
-    })
-}
-
 impl Delete {
     async fn run(self) -> Result<Exit, Failed> {
         let client = self.server.client()?;
         let impact = Impact::with_templates(&client).await;
-        let mut failures = Failures::default();
+        let (mut failures, mut options) = (Failures::default(), self.flags.options());
+        options.force = self.force;
         for name in &self.names {
             let old = client.template(name).await.ok().flatten();
-            match client.delete_template(name, self.force).await {
+            match client.delete_template_with(name, options).await {
                 Ok(()) => {
-                    print(&format!("{name}: deleted\n"));
+                    print(&format!("{name}: {}\n", self.flags.outcome("deleted")));
                     if let Some(old) = old {
-                        loss_warning(&old, &impact).iter().for_each(|text| warn(text));
-                        impact.deleted(&old.pattern, &old);
+                        impact.deleted(&Target::Template(name).key(old.pattern.as_deref()), &old);
                     }
                 }
                 Err(error) => failures.say(name, &failed(error)),

@@ -6,8 +6,8 @@ use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::Stylize;
 use ratatui::text::Line;
 use ratatui::widgets::{Paragraph, Row, Table, Wrap};
-use ratequeue_api::detail::LimitStatsDetail;
-use ratequeue_api::{LeaseDetail as Lease, Load};
+use ratequeue_api::watch::LimitStats;
+use ratequeue_api::{Lease, Load};
 use ratequeue_input::money;
 
 use super::explain::{blockers, rule, waits_for};
@@ -75,7 +75,7 @@ fn totals(detail: &Detail, granted: Option<u32>) -> String {
     format!("{waiting} waiting{oldest}   {held} held{deferred}   {granted} granted")
 }
 
-fn fullness(usage: &LimitStatsDetail) -> f64 {
+fn fullness(usage: &LimitStats) -> f64 {
     usage.quota_utilization.unwrap_or(usage.utilization)
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ratequeue_api::detail::{LimitDetail, StatsDetail};
-use ratequeue_api::watch::QueueHead;
+use ratequeue_api::view::LimitView;
+use ratequeue_api::watch::{QueueHead, ResourceStats};
 use ratequeue_input::money;
 
 use super::format::{count, duration};
@@ -13,13 +13,13 @@ use crate::cli::output::{NONE, printable};
 use crate::cli::resource::{describe_blocks, describe_pause, pace};
 use crate::http::money::is_money;
 
-type Limits = BTreeMap<String, LimitDetail>;
+type Limits = BTreeMap<String, LimitView>;
 
 /// Precedes the name of a limit where a lane's ceiling in it is meant.
 const CEILING: &str = "lane:";
 
 /// Describes a limit: `90,000 per minute, burst 30,000`, `20 concurrent`, `open, per day`.
-pub fn rule(name: &str, limit: &LimitDetail, is_open: bool) -> String {
+pub fn rule(name: &str, limit: &LimitView, is_open: bool) -> String {
     let count = if is_money(name, limit.cost.as_deref()) { money::show } else { count };
     let window = match (limit.window_ms, &limit.period) {
         (None, None) => return format!("{} concurrent", count(limit.quota)),
@@ -39,7 +39,7 @@ pub fn rule(name: &str, limit: &LimitDetail, is_open: bool) -> String {
 }
 
 /// Explains what blocks the resource now, and mentions paces, reservations and recent provider 429s.
-pub fn blockers(stats: &StatsDetail, limits: &Limits) -> Vec<String> {
+pub fn blockers(stats: &ResourceStats, limits: &Limits) -> Vec<String> {
     let mut sentences = match (&stats.paused, &stats.head) {
         (Some(pause), _) => vec![format!("Paused {}", describe_pause(pause))],
         (None, None) => vec![idle(stats)],
@@ -79,7 +79,7 @@ pub fn waits_for(blocked_by: &[String]) -> String {
 }
 
 /// Explains that the lane of the first waiter has reached its ceiling in a limit.
-fn full_ceiling(limit: &str, stats: &StatsDetail) -> String {
+fn full_ceiling(limit: &str, stats: &ResourceStats) -> String {
     let lane = stats.head_lane.as_deref().unwrap_or(DEFAULT_LANE);
     let Some(max) = stats.lane_limits.get(lane).and_then(|limits| limits.max.get(limit)) else {
         return printable(&format!("The next waiter's lane is at its max of {limit}"));
@@ -89,7 +89,7 @@ fn full_ceiling(limit: &str, stats: &StatsDetail) -> String {
 }
 
 /// Returns a sentence for each limit that blocks the first waiter. The last says when that ends.
-fn full_limits(head: &QueueHead, stats: &StatsDetail, limits: &Limits) -> Vec<String> {
+fn full_limits(head: &QueueHead, stats: &ResourceStats, limits: &Limits) -> Vec<String> {
     let is_concurrency =
         |name: &String| limits.get(name).is_some_and(|limit| limit.kind == "concurrency");
     let needs = |name: &String| head.needs.get(name).copied().unwrap_or_default();
@@ -147,7 +147,7 @@ fn full_limits(head: &QueueHead, stats: &StatsDetail, limits: &Limits) -> Vec<St
 }
 
 /// Describes a resource with an empty queue.
-fn idle(stats: &StatsDetail) -> String {
+fn idle(stats: &ResourceStats) -> String {
     let full = stats.limits.iter().filter(|(_, usage)| {
         usage.remaining == 0 && usage.reserved == 0 || usage.used >= usage.capacity
     });
@@ -177,7 +177,7 @@ mod tests {
         .unwrap()
     }
 
-    fn stats(head: Value, used: [(&str, u64); 3]) -> StatsDetail {
+    fn stats(head: Value, used: [(&str, u64); 3]) -> ResourceStats {
         let limits = limits();
         let now = used.iter().map(|(name, used)| {
             let quota = limits.get(*name).unwrap().quota;
@@ -290,7 +290,7 @@ mod tests {
     fn describes_limits_in_plain_words() {
         let bucket = json!({"kind": "rate", "algorithm": "token_bucket", "quota": 25,
             "window_ms": 10_000, "burst": 100});
-        let bucket: LimitDetail = serde_json::from_value(bucket).unwrap();
+        let bucket: LimitView = serde_json::from_value(bucket).unwrap();
         let said: Vec<String> =
             limits().values().chain([&bucket]).map(|limit| rule("a", limit, false)).collect();
         assert_eq!(

@@ -5,15 +5,15 @@ use std::cmp::Reverse;
 use ratatui::layout::Constraint::{Fill, Length};
 use ratatui::style::Stylize;
 use ratatui::widgets::{Row, Table};
-use ratequeue_api::detail::StatsDetail;
 use ratequeue_api::usage::LaneLimits;
+use ratequeue_api::watch::ResourceStats;
 
 use super::format::compact;
 use crate::cli::names::text_of;
 use crate::cli::output::printable;
 
 /// Returns a table of the `most` busiest lanes and its height, or `None` if there is nothing to show.
-pub fn table(stats: &StatsDetail, most: usize) -> Option<(Table<'static>, usize)> {
+pub fn table(stats: &ResourceStats, most: usize) -> Option<(Table<'static>, usize)> {
     if stats.lanes.is_empty() || most == 0 {
         return None;
     }

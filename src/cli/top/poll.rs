@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::cluster::{ClusterView, NodeStanding};
-use ratequeue_api::detail::{SeriesDetail, StatsDetail};
-use ratequeue_api::{LeaseDetail, LeaseState, List, ResourceDetail};
+use ratequeue_api::series::StatsSeries;
+use ratequeue_api::watch::ResourceStats;
+use ratequeue_api::{Lease, LeaseState, List, ResourceView};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const INVENTORY_INTERVAL: Duration = Duration::from_secs(5);
@@ -22,7 +23,7 @@ const LEASES_MAX: u64 = 100;
 #[derive(Debug, Clone)]
 pub struct Overview {
     pub cluster: ClusterView,
-    pub series: SeriesDetail,
+    pub series: StatsSeries,
 }
 
 impl Overview {
@@ -44,20 +45,21 @@ impl Overview {
 #[derive(Debug, Clone, Default)]
 pub struct Inventory {
     pub nodes: Vec<NodeStanding>,
-    pub resources: Vec<ResourceDetail>,
+    pub resources: Vec<ResourceView>,
 }
 
 /// Everything shown about one resource.
 #[derive(Debug, Clone)]
 pub struct Detail {
-    pub resource: ResourceDetail,
-    pub stats: StatsDetail,
-    pub waiting: List<LeaseDetail>,
-    pub held: List<LeaseDetail>,
+    pub resource: ResourceView,
+    pub stats: ResourceStats,
+    pub waiting: List<Lease>,
+    pub held: List<Lease>,
 }
 
 /// The result of a poll.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "there are a few polls a second")]
 pub enum Update {
     Overview(Result<Overview, ClientError>),
     Inventory(Result<Inventory, ClientError>),
@@ -76,22 +78,22 @@ impl Source {
     pub async fn overview(&self) -> Result<Overview, ClientError> {
         let (cluster, series) = tokio::try_join!(
             self.client.cluster(),
-            self.client.last_minute_as(self.region.as_deref(), RESOURCES_MAX)
+            self.client.last_minute(self.region.as_deref(), RESOURCES_MAX)
         )?;
         Ok(Overview { cluster, series })
     }
 
     pub async fn inventory(&self) -> Result<Inventory, ClientError> {
         let (nodes, resources) =
-            tokio::try_join!(self.client.nodes(), self.client.resources_as(RESOURCES_MAX, None))?;
+            tokio::try_join!(self.client.nodes(), self.client.resources(RESOURCES_MAX, None))?;
         Ok(Inventory { nodes: nodes.items, resources: resources.items })
     }
 
     async fn detail(&self, name: &str) -> Result<Option<Detail>, ClientError> {
-        let Some(resource) = self.client.resource_as(name).await? else { return Ok(None) };
-        let leases = |state| self.client.leases_as(name, Some(state), LEASES_MAX, None);
+        let Some(resource) = self.client.resource(name).await? else { return Ok(None) };
+        let leases = |state| self.client.leases(name, Some(state), LEASES_MAX, None);
         let (stats, waiting, held) = tokio::try_join!(
-            self.client.stats_as(name),
+            self.client.stats(name),
             leases(LeaseState::Waiting),
             leases(LeaseState::Held)
         )?;

@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use ratatui::layout::Constraint;
-use ratequeue_api::detail::{ResourceSeriesDetail, SeriesDetail};
-use ratequeue_api::{Pause, ResourceDetail};
+use ratequeue_api::series::{ResourceSeries, StatsSeries};
+use ratequeue_api::{Pause, ResourceView};
 use serde::{Serialize, Serializer};
 
 use super::format::{compact, count, duration, percent, rate};
@@ -53,7 +53,7 @@ fn per_second<S: Serializer>(tenths: &Option<u32>, s: S) -> Result<S::Ok, S::Err
 }
 
 impl Row {
-    pub fn new(series: &ResourceSeriesDetail, end_ms: u64) -> Self {
+    pub fn new(series: &ResourceSeries, end_ms: u64) -> Self {
         let newest = |row: &[Option<u32>]| row.iter().rev().copied().flatten().next();
         let fullest = |limits: &BTreeMap<String, Vec<Option<f64>>>| {
             let newest = limits.values().filter_map(|row| row.iter().rev().find_map(|it| *it));
@@ -93,7 +93,7 @@ fn tenths_per_second(row: &[Option<u32>]) -> Option<u32> {
 }
 
 /// Returns a row for each resource with statistics, and for the idle resources of the same groups.
-pub fn rows(series: &SeriesDetail, listed: &[ResourceDetail]) -> BTreeMap<String, Row> {
+pub fn rows(series: &StatsSeries, listed: &[ResourceView]) -> BTreeMap<String, Row> {
     let idle = listed.iter().filter(|resource| series.index.contains_key(&resource.placement));
     let mut rows: BTreeMap<String, Row> = idle
         .map(|idle| (idle.name.clone(), Row { paused: idle.paused.clone(), ..Row::default() }))

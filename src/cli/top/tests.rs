@@ -312,7 +312,7 @@ fn an_unused_resource_is_listed_only_in_its_own_region() {
     let mut state = busy_overview();
     let listed = [("idle", "eu"), ("elsewhere", "us")];
     let resources = Vec::from(listed.map(|(name, group)| {
-        let mut resource = ratequeue_api::ResourceDetail::default();
+        let mut resource = ratequeue_api::ResourceView::default();
         (resource.name, resource.placement) = (name.to_owned(), group.to_owned());
         resource
     }));

@@ -4,7 +4,7 @@ use clap::Args;
 use futures::future::join_all;
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::daily::{UsageDeletion, UsageFilter};
-use ratequeue_api::{ErrorCode, ResourceDetail};
+use ratequeue_api::{ErrorCode, ResourceView};
 use ratequeue_input::money;
 
 use crate::cli::names::{lane_or_text, prefix_of};
@@ -146,9 +146,9 @@ async fn remains(client: &Client, lane: &str) -> Result<Vec<String>, Unchecked> 
     let definitions = Definitions::fetch(client).await?;
     let mut lines = Vec::new();
     for name in definitions.prefixes().into_iter().map(|prefix| format!("{prefix}{lane}")) {
-        match client.resource_as::<ResourceDetail>(&name).await {
+        match client.resource(&name).await {
             Ok(None) => {}
-            Ok(Some(ResourceDetail { template: Some(template), .. })) => {
+            Ok(Some(ResourceView { template: Some(template), .. })) => {
                 lines.push(format!("still has the name: {name}, an instance of {template}\n"));
             }
             Ok(Some(_)) => {

@@ -1,9 +1,8 @@
 //! `ratequeue usage`.
 
 mod delete;
+mod gaps;
 mod report;
-
-use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use ratequeue_api::ErrorCode;
@@ -11,11 +10,12 @@ use ratequeue_api::caps::PAGE_ITEMS_MAX;
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::daily::UsageFilter;
 
+use self::gaps::Gaps;
 use self::report::{Column, Report};
 use super::names::{lane_or_text, prefix_of};
-use super::output::print;
+use super::output::{note, print, warn};
 use super::resource::usage::limits;
-use super::resource::{incomplete, inventory, worldwide};
+use super::resource::{inventory, worldwide};
 use super::{Server, failed};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
@@ -32,8 +32,8 @@ Examples:
 /// day, whole months come from monthly rows, which resources with prices keep for 13 months.
 ///
 /// ESTIMATED is the number of leases whose usage was not measured, and ESTIMATED_SPEND is their part
-/// of SPEND. Dates that may lack usage get a warning. If a region is unreachable, the rest is printed
-/// and the command fails.
+/// of SPEND. If the report may lack usage, as when rows have expired or a region is unreachable, the
+/// command prints what it has and exits with 1.
 ///
 /// `resource usage` shows what remains of a limit or a budget. With --lane, this command also shows
 /// that for the lane's budgets with regional copies.
@@ -67,6 +67,9 @@ pub struct Usage {
     /// Print CSV, with spend in whole currency and a column for each dimension
     #[arg(long, conflicts_with = "json")]
     csv: bool,
+    /// Exit with 0 although the report may lack usage
+    #[arg(long)]
+    allow_partial: bool,
     #[command(flatten)]
     server: Server,
 }
@@ -82,6 +85,8 @@ impl Usage {
             return delete.run().await;
         }
         let client = self.server.client()?;
+        // The warnings of a page are its gaps, which are reported at the end.
+        let pages = client.clone().with_warning_handler(|_| {});
         let mut filter = UsageFilter::default();
         filter.prefix = self.prefix.as_deref().and_then(prefix_of);
         filter.lane = self.lane;
@@ -91,9 +96,9 @@ impl Usage {
         filter.period = (!self.by.contains(&Column::Day)).then(|| "auto".to_owned());
 
         let mut report = Report::new(self.by);
-        let (mut cursor, mut unreachable) = (None, BTreeSet::new());
+        let (mut cursor, mut gaps) = (None, Gaps::default());
         loop {
-            let page = client.daily_usage(&filter, PAGE_ITEMS_MAX, cursor.as_deref()).await;
+            let page = pages.usage_page(&filter, PAGE_ITEMS_MAX, cursor.as_deref()).await;
             if cursor.is_none()
                 && page.as_ref().is_err_and(lacks_months)
                 && filter.period.take().is_some()
@@ -102,30 +107,52 @@ impl Usage {
             }
             let page = page.map_err(failed_or_too_old)?;
             page.items.iter().for_each(|row| report.add(row));
-            unreachable.extend(page.unreachable);
+            gaps.add(&page);
             cursor = page.next_cursor;
             if cursor.is_none() {
                 break;
             }
         }
 
+        if self.allow_partial {
+            gaps.reasons().for_each(|reason| warn(&reason));
+        }
         if self.json {
             print(&report.json());
         } else if self.csv {
             print(&report.csv());
         } else {
             print(&report.table());
-            if report.is_empty() && unreachable.is_empty() {
-                eprintln!(
-                    "ratequeue: no usage found. Resources record days only with usage_days, as in `ratequeue resource set NAME usage_days=35`. A budget has no rows of its own: for a tenant, use --lane"
-                );
+            if report.is_empty() && gaps.is_empty() {
+                note("no usage found. A budget has no rows of its own: for a tenant, use --lane");
             }
-            if let Some(lane) = filter.lane.filter(|_| !unreachable.contains(GLOBAL)) {
-                print(&worldwide_budgets(&client, &lane).await);
+            if let Some(lane) = filter.lane.as_ref().filter(|_| gaps.reaches(GLOBAL)) {
+                print(&worldwide_budgets(&client, lane).await);
             }
         }
-        incomplete(unreachable).map_or(Ok(Exit::Done), Err)
+
+        if gaps.is_empty() || self.allow_partial {
+            return Ok(Exit::Done);
+        }
+        Err(gaps.failure(complete_months(&pages, &filter).await))
     }
+}
+
+/// Returns the flags of a report on the whole months around these days, if that report is complete.
+async fn complete_months(client: &Client, days: &UsageFilter) -> Option<String> {
+    let month_of = |day: &Option<String>| Some(day.as_ref()?.rsplit_once('-')?.0.to_owned());
+    let (first, last) = (month_of(&days.from), month_of(&days.to));
+    let mut months = days.clone();
+    months.from = first.as_deref().and_then(days_of).map(|(from, _)| from);
+    months.to = last.as_deref().and_then(days_of).map(|(_, to)| to);
+    months.period = Some("auto".to_owned());
+
+    let mut gaps = Gaps::default();
+    gaps.add(&client.usage_page(&months, 1, None).await.ok()?);
+    let from = first.filter(|_| months.from != days.from).map(|month| format!(" --from {month}"));
+    let to = last.filter(|_| months.to != days.to).map(|month| format!(" --to {month}"));
+    let dates: String = from.into_iter().chain(to).collect();
+    gaps.is_empty().then(|| format!("--by lane{dates}"))
 }
 
 /// Returns the first and the last day of a month such as `2027-01`.
@@ -141,10 +168,10 @@ async fn worldwide_budgets(client: &Client, lane: &str) -> String {
     let (templates, _) = inventory::templates(client).await.unwrap_or_default();
     let shared = templates.iter().filter(|template| template.regional_copies);
     let mut text = String::new();
-    for name in shared.map(|template| template.pattern.replace('*', lane)) {
+    for name in shared.filter_map(|template| Some(template.pattern.as_ref()?.replace('*', lane))) {
         let Ok(usage) = client.usage(&name, None).await else { continue };
         // A template may be meant for other names than those of lanes.
-        let exists = matches!(client.resource_as::<serde_json::Value>(&name).await, Ok(Some(_)));
+        let exists = matches!(client.resource(&name).await, Ok(Some(_)));
         if usage.regional_copies && exists {
             text += &format!("\nbudget {name}, in all regions:\n{}", limits(&usage));
             text += &worldwide::describe(client, &name).await;

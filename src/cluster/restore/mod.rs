@@ -9,12 +9,13 @@
 //! ```
 
 mod names;
+mod templates;
 
 use futures::future::join_all;
 use ratequeue_api::cluster::NodeView;
 use ratequeue_limiter::{
-    BadName, Command, LEVEL_RESTORES, LostNode, NameSample, Placement, Refusal, RegionRestore,
-    ResourceName, State,
+    BadName, Command, LEVEL_EDITS, LEVEL_RESTORES, LostNode, NameSample, Placement, Refusal,
+    RegionRestore, ResourceName, State,
 };
 use ratequeue_raft::{Group, NodeId, Transport};
 
@@ -22,7 +23,7 @@ use super::book::AddressBook;
 use super::survey::response_timeout;
 use super::{Refused, region, removal};
 use crate::backup::RestoreError;
-use crate::node::peer_calls::{PeerAnswer, PeerCall, PeerError};
+use crate::node::peer_calls::{PeerAnswer, PeerCall, PeerError, RestoreStatus};
 use crate::node::{Member, Node};
 use crate::telemetry::notices::date_of_day;
 
@@ -51,6 +52,17 @@ pub enum Obstacle {
          node a new id and an empty data directory"
     )]
     OldId(NodeId),
+    #[error(
+        "the restore has stopped, because template {template} and its instances' usage would be \
+         lost. These names conflict with it: {conflicts}. Delete them and repeat this command, or \
+         give the template up with `--drop-template {template}`"
+    )]
+    TemplateConflict { template: String, conflicts: String },
+    #[error("template {0} has lost its reservation, and is reserved again")]
+    TemplateReleased(String),
+    /// An obstacle as the node with the backup describes it.
+    #[error("{0}")]
+    Reported(String),
     #[error("the restore cannot continue yet: {0:?}")]
     Rejected(Refusal),
     #[error(transparent)]
@@ -159,6 +171,7 @@ pub(super) async fn step(node: &Node, member: &Member) -> Result<Option<String>,
     check_silent(node, member, &book, name).await?;
 
     let region = Placement::new(name).map_err(Obstacle::from)?;
+    templates::check(node, member, &region)?;
     let (backup_day, definitions) = node.region_backup().await.map_err(Obstacle::from)?;
     let names = names::reconcile(node, member, &region, &definitions).await?;
     let (dropped, missing) = (NameSample::of(&names.dropped), NameSample::of(&names.missing));
@@ -194,26 +207,82 @@ pub(super) fn reject_retired(member: &Member) {
     }
 }
 
-/// Describes what the restore by this node has lost, as further lines of a response.
-pub(super) fn summary(member: &Member, new: &NodeView) -> Option<String> {
+/// Returns the state of the restore on this node, as of the current catalog.
+pub async fn own_status(node: &Node) -> RestoreStatus {
+    let mut obstacle = None;
+    if let Some(member) = node.member().filter(|_| node.restores_region())
+        && let Ok(region) = Placement::new(member.region.name())
+        && member.global.read_barrier().await.is_ok()
+    {
+        obstacle = templates::check(node, member, &region).err().map(|it| it.to_string());
+    }
+    let returned: Vec<_> = node.restored_templates.lock().returned.iter().cloned().collect();
+    RestoreStatus { obstacle, returned: NameSample::of(&returned) }
+}
+
+/// Asks a region's first node for the state of its restore.
+async fn status(node: &Node, member: &Member, new: &NodeView) -> Result<RestoreStatus, PeerError> {
+    if new.id == node.options.id {
+        return Ok(own_status(node).await);
+    }
+    let level = member.regions.peers().and_then(|peers| peers.feature_level(new.id));
+    if level.is_some_and(|level| level < LEVEL_EDITS) {
+        return Ok(RestoreStatus::default());
+    }
+    let call = PeerCall::RestoreStatus;
+    let answer = member.regions.call_node(new, &call, response_timeout(node)).await?;
+    let PeerAnswer::RestoreStatus(status) = answer else { return Err(PeerError::Failed) };
+    Ok(status)
+}
+
+/// Checks that a joining node does not wait for the operator to let its restore continue.
+pub(super) async fn check_progress(
+    node: &Node,
+    member: &Member,
+    book: &AddressBook,
+    new: &NodeView,
+) -> Result<(), Obstacle> {
+    let is_lost = member.global.read(|state| !state.lost_nodes(&new.region).is_empty());
+    if !is_lost || !region::is_first(new.id, &new.region, book) {
+        return Ok(());
+    }
+    // The progress of the change shows a node that does not respond.
+    let obstacle = status(node, member, new).await.ok().and_then(|status| status.obstacle);
+    obstacle.map_or(Ok(()), |text| Err(Obstacle::Reported(text)))
+}
+
+/// Describes what a restore by this node has lost and brought back, as further lines of a response.
+pub(super) async fn summary(
+    node: &Node,
+    member: &Member,
+    new: &NodeView,
+) -> Result<String, PeerError> {
     let is_own = |it: &&RegionRestore| it.node == new.id && it.region.as_str() == new.region;
     let find = |state: &State| state.restores().iter().rfind(is_own).cloned();
-    let RegionRestore { region, backup_day, dropped, missing, .. } = member.global.read(find)?;
+    let Some(RegionRestore { region, backup_day, dropped, missing, .. }) = member.global.read(find)
+    else {
+        return Ok(String::new());
+    };
     let mut text = format!(
         "\nRegion {region} is restored from a backup of {}. Its usage since then is lost.",
         date_of_day(backup_day)
     );
-    for (why, NameSample { count, first }) in
-        [("deleted or recreated elsewhere", dropped), ("newer than the backup", missing)]
-    {
+    for (title, NameSample { count, first }) in [
+        ("Not restored, because deleted or recreated elsewhere", dropped),
+        ("Not restored, because newer than the backup", missing),
+        (
+            "Restored, although possibly deleted after the backup",
+            status(node, member, new).await?.returned,
+        ),
+    ] {
         let mut names: Vec<String> = first.iter().map(describe).collect();
         let more = count.saturating_sub(first.len() as u64);
         names.extend((more > 0).then(|| format!("{more} more in the log of node {}", new.id)));
         if count > 0 {
-            text += &format!("\nNot restored, because {why}: {}", names.join(", "));
+            text += &format!("\n{title}: {}", names.join(", "));
         }
     }
-    Some(text)
+    Ok(text)
 }
 
 fn describe(name: &ResourceName) -> String {

@@ -8,11 +8,10 @@ use std::collections::BTreeSet;
 
 use futures::future::try_join_all;
 use ratequeue_limiter::{
-    ClaimName, Command, Condition, DeleteResource, FenceClaims, Placement, Refusal, RequestId,
-    ResourceName,
+    ClaimName, Command, Condition, DeleteResource, FenceClaims, Placement, RequestId, ResourceName,
 };
 
-use super::{Obstacle, submit};
+use super::{Obstacle, submit, templates};
 use crate::backup::Definition;
 use crate::cluster::Refused;
 use crate::node::catalog::needs_reservation;
@@ -29,19 +28,19 @@ pub struct Names {
     pub missing: Vec<ResourceName>,
 }
 
-/// Deletes the definitions of the backup that the catalog no longer places in the region.
+/// Deletes the definitions of the backup that the catalog no longer places in the region. It fails
+/// rather than delete a template that the operator has not given up.
 pub async fn reconcile(
     node: &Node,
     member: &Member,
     region: &Placement,
     definitions: &[Definition],
 ) -> Result<Names, Refused> {
-    let is_kept = |(name, pattern): &&Definition| {
-        let claim = member.global.read(|state| state.claim(name));
-        claim.is_some_and(|claim| claim.placement == *region && claim.pattern == *pattern)
+    let is_kept = |definition: &&Definition| {
+        member.global.read(|catalog| templates::is_reserved(catalog, region, definition))
     };
     raise_fence(member).await?;
-    reserve_templates(member, region, definitions).await?;
+    templates::reserve(node, member, region, definitions).await?;
     for (nth, batch) in definitions.chunks(BATCH).enumerate() {
         node.changes.show(Some(format!(
             "node {} has checked {} names",
@@ -61,33 +60,18 @@ pub async fn reconcile(
     let dropped = definitions.iter().filter(|definition| !is_kept(definition));
     let dropped: Vec<ResourceName> = dropped.map(|(name, _)| name.clone()).collect();
     // The templates go first, so that a deleted override cannot become an instance of one.
-    let (templates, resources) = dropped.split_at(dropped.partition_point(|it| it.is_template()));
-    for batch in templates.chunks(1).chain(resources.chunks(BATCH)) {
+    let (first, resources) = dropped.split_at(dropped.partition_point(|it| it.is_template()));
+    if let Some(name) = first.iter().find(|name| !templates::may_drop(node, member, name)) {
+        return Err(Obstacle::TemplateReleased(name.template_name().to_owned()).into());
+    }
+    node.restored_templates.lock().returned.retain(|name| !first.contains(name));
+    for batch in first.chunks(1).chain(resources.chunks(BATCH)) {
         try_join_all(batch.iter().map(|name| delete(member, name))).await?;
     }
-    Ok(Names { dropped, missing: missing(member, region, definitions).await })
-}
 
-/// Reserves the templates again whose names are free. A template also loses its reservation when one
-/// name that it matches is created elsewhere, and dropping it would reset the usage of all its instances.
-async fn reserve_templates(
-    member: &Member,
-    region: &Placement,
-    definitions: &[Definition],
-) -> Result<(), Refused> {
-    let is_free = |(name, pattern): &&Definition| {
-        pattern.is_some() && member.global.read(|state| state.claim(name).is_none())
-    };
-    for (resource, pattern) in definitions.iter().filter(is_free).cloned() {
-        let template = resource.template_name().to_owned();
-        let claim = ClaimName { resource, placement: region.clone(), after: u64::MAX, pattern };
-        let applied = member.global.submit(Command::Claim(claim)).await?;
-        if let Err(Refusal::ClaimConflict(other)) = applied.outcome {
-            let (other, placement) = (other.resource.template_name(), &other.placement);
-            tracing::warn!(template, other, %placement, "a template overlaps a newer name");
-        }
-    }
-    Ok(())
+    let mut lost: Vec<_> = node.restored_templates.lock().replaced.iter().cloned().collect();
+    lost.extend(missing(member, region, definitions).await);
+    Ok(Names { dropped, missing: lost })
 }
 
 /// Makes every later creation in the region renew its reservation. The backup lacks the fences that

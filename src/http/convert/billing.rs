@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ratequeue_api::LeaseDetail;
+use ratequeue_api::Lease;
 use ratequeue_limiter::caps::{BUDGETS_MAX, PRICES_MAX};
 use ratequeue_limiter::{BillView, BudgetEntry, PriceKey};
 
@@ -42,7 +42,7 @@ pub fn prices<T: Copy + Into<Option<u64>>>(
 }
 
 /// Adds the spend and the charges to budgets to a held lease.
-pub fn add_bill(lease: &mut LeaseDetail, bill: &BillView) {
+pub fn add_bill(lease: &mut Lease, bill: &BillView) {
     let budgets = bill.budgets.iter().map(|(name, charged)| {
         (name.to_string(), charged.iter().map(|(limit, n)| (limit.to_string(), *n)).collect())
     });

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ratequeue_api::lane::{AmountsUpdate, LaneConfig, LaneDetail, LaneUpdate, LanesUpdate};
+use ratequeue_api::lane::{AmountsUpdate, LaneConfig, LaneUpdate, LaneView, LanesUpdate};
 use ratequeue_api::usage;
 use ratequeue_limiter::{
-    LaneAmounts, LaneKey, LaneLimits, LaneName, LanePatch, LaneSpec, LimitName, LimitUsage, Patch,
+    Amounts, Entries, LaneAmounts, LaneFields, LaneKey, LaneLimits, LaneName, LanePatch, LaneSpec,
+    LimitName, LimitUsage, Patch,
 };
 
+use super::definition::given;
 use super::{existing_name, patch, saturating_u32, try_patch};
 use crate::http::problem::Failure;
 
@@ -42,17 +44,25 @@ fn by_limit<T: Copy>(
     amounts.iter().map(entry).collect()
 }
 
-pub fn specs(lanes: &BTreeMap<String, LaneConfig>) -> Result<BTreeMap<LaneKey, LaneSpec>, Failure> {
-    let spec = |(name, lane): (&String, &LaneConfig)| {
-        let spec = LaneSpec {
-            weight: lane.weight.unwrap_or(LaneSpec::default().weight),
-            max: by_limit(name, "max", &lane.max)?,
-            reserve: by_limit(name, "reserve", &lane.reserve)?,
-            max_waiting: lane.max_waiting.map(saturating_u32),
+/// Converts the lanes of a put. In the result of a read, they are spelled out, and inherit nothing.
+pub fn fields(
+    lanes: &BTreeMap<String, LaneConfig>,
+    is_read: bool,
+) -> Result<Entries<LaneKey, LaneFields>, Failure> {
+    let fields = |(name, lane): (&String, &LaneConfig)| {
+        let max = lane.max.as_ref().map(|max| by_limit(name, "max", max)).transpose()?;
+        let reserve = Some(by_limit(name, "reserve", &lane.reserve)?).filter(|it| !it.is_empty());
+        let max_waiting = lane.max_waiting.map(saturating_u32);
+        let fields = LaneFields {
+            weight: given(lane.weight),
+            max: max
+                .map_or_else(Amounts::default, |max| Amounts::of(&max, is_read || max.is_empty())),
+            reserve: reserve.as_ref().map(Into::into).unwrap_or_default(),
+            max_waiting: if is_read { max_waiting.into() } else { given(max_waiting) },
         };
-        Ok((key(name)?, spec))
+        Ok((key(name)?, fields))
     };
-    lanes.iter().map(spec).collect()
+    Ok(Entries::complete(lanes.iter().map(fields).collect::<Result<Vec<_>, Failure>>()?))
 }
 
 pub fn patches(lanes: &LanesUpdate) -> Result<BTreeMap<LaneKey, Option<LanePatch>>, Failure> {
@@ -74,11 +84,11 @@ fn lane_patch(name: &str, lane: &LaneUpdate) -> Result<LanePatch, Failure> {
     })
 }
 
-pub fn details(lanes: &BTreeMap<LaneKey, LaneSpec>) -> BTreeMap<String, LaneDetail> {
+pub fn details(lanes: &BTreeMap<LaneKey, LaneSpec>) -> BTreeMap<String, LaneView> {
     let amounts =
         |amounts: &LaneAmounts| amounts.iter().map(|(name, n)| (name.to_string(), *n)).collect();
     let detail = |spec: &LaneSpec| {
-        let mut lane = LaneDetail::default();
+        let mut lane = LaneView::default();
         lane.weight = spec.weight;
         lane.max = amounts(&spec.max);
         lane.reserve = amounts(&spec.reserve);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use ratequeue_api::acquire::PoolRequest;
-use ratequeue_api::{AcquireOptions, LeaseDetail};
+use ratequeue_api::{AcquireRequest, Lease};
 use ratequeue_limiter::{
     Acquire, Action, Bounds, Metadata, Priority, RequestId, ResourceName, TtlMs, WaitMs,
 };
@@ -24,10 +24,10 @@ use crate::service::{AcquireItem, Decided, RequestContext, Routed, Service};
 #[utoipa::path(
     post, path = "/v1/resources/{name}/acquire", operation_id = "acquireLease", tag = "leases",
     params(("name" = String, Path)),
-    request_body = AcquireOptions,
+    request_body = AcquireRequest,
     responses(
-        (status = 200, description = "The lease is held", body = LeaseDetail),
-        (status = 202, description = "Not granted: the lease was still waiting when hold_ms ended. Retry with the same Idempotency-Key", body = LeaseDetail,
+        (status = 200, description = "The lease is held", body = Lease),
+        (status = 202, description = "Not granted: the lease was still waiting when hold_ms ended. Retry with the same Idempotency-Key", body = Lease,
          headers(("location" = String, description = "The path of the lease"))),
         (status = 404, description = "The resource or one of its budgets does not exist, and no template matches its name"),
         (status = 410, description = "The lease of this idempotency key has ended"),
@@ -61,8 +61,8 @@ pub fn item_of(
     post, path = "/v1/acquire", operation_id = "acquireFromPool", tag = "leases",
     request_body = PoolRequest,
     responses(
-        (status = 200, description = "The lease is held", body = LeaseDetail),
-        (status = 202, description = "Not granted: the lease was still waiting when hold_ms ended. Retry with the same Idempotency-Key", body = LeaseDetail,
+        (status = 200, description = "The lease is held", body = Lease),
+        (status = 202, description = "Not granted: the lease was still waiting when hold_ms ended. Retry with the same Idempotency-Key", body = Lease,
          headers(("location" = String, description = "The path of the lease"))),
         (status = 404, description = "One of the resources, or a budget, does not exist"),
         (status = 410, description = "The lease of this idempotency key has ended"),
@@ -118,7 +118,7 @@ pub fn pool(any_of: &[String]) -> Result<Members, Failure> {
 pub fn item(
     request: RequestId,
     (resource, alternatives): Members,
-    body: AcquireOptions,
+    body: AcquireRequest,
     context: RequestContext,
 ) -> Result<AcquireItem, Failure> {
     for name in std::iter::once(&resource).chain(&alternatives) {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use ratequeue_api::acquire::{AcquireItemOptions, PoolRequest};
+use ratequeue_api::acquire::{AcquireItem as WireAcquireItem, PoolRequest};
 use ratequeue_api::batch::{Batch, Outcome};
 use ratequeue_api::caps::BATCH_ITEMS_MAX;
-use ratequeue_api::feedback::ReleaseItemOptions;
+use ratequeue_api::feedback::ReleaseItem;
 use ratequeue_api::path::segment;
-use ratequeue_api::{LeaseDetail, ReleasedDetail};
+use ratequeue_api::{Lease, Released};
 use ratequeue_limiter::caps::REQUEST_ID_LEN_MAX;
 use ratequeue_limiter::{RequestId, ResourceName};
 use serde::de::DeserializeOwned;
@@ -36,8 +36,8 @@ const ITEM_SUFFIX_LEN: usize = "#255".len();
 /// 202 with its queue position. The batch's Idempotency-Key has at most 124 characters.
 #[utoipa::path(
     post, path = "/v1/acquire:batch", operation_id = "acquireBatch", tag = "leases",
-    request_body = Batch<AcquireItemOptions>,
-    responses((status = 200, description = "The result of each item, in order", body = Batch<Outcome<LeaseDetail>>))
+    request_body = Batch<WireAcquireItem>,
+    responses((status = 200, description = "The result of each item, in order", body = Batch<Outcome<Lease>>))
 )]
 pub async fn acquire(
     State(service): State<Service>,
@@ -79,7 +79,7 @@ fn acquire_item(
     service: &Service,
     batch: &Arc<BufferedRequest>,
     slot: &mut Slot,
-    mut body: AcquireItemOptions,
+    mut body: WireAcquireItem,
 ) -> Result<AcquireItem, Failure> {
     let has_own_key = body.key.is_some();
     let key = RequestId::new(body.key.as_deref().map_or(&slot.key, unquote));
@@ -92,7 +92,7 @@ fn acquire_item(
     }
     let key = key.map_err(|bad| Failure::bad_request(format!("key: {bad}.")))?;
     let (resource, any_of) = (body.resource.take(), body.any_of.take());
-    let body = body.into_options();
+    let body = body.into_request();
 
     let (members, context) = match (resource, any_of) {
         (Some(name), None) => {
@@ -119,8 +119,8 @@ fn acquire_item(
 /// Release several leases
 #[utoipa::path(
     post, path = "/v1/release:batch", operation_id = "releaseBatch", tag = "leases",
-    request_body = Batch<ReleaseItemOptions>,
-    responses((status = 200, description = "The result of each item, in order", body = Batch<Outcome<ReleasedDetail>>))
+    request_body = Batch<ReleaseItem>,
+    responses((status = 200, description = "The result of each item, in order", body = Batch<Outcome<Released>>))
 )]
 pub async fn release(
     State(service): State<Service>,
@@ -128,7 +128,7 @@ pub async fn release(
 ) -> Result<Response, Failure> {
     let batch = Arc::new(request);
     let mut key_slots = Vec::new();
-    let validate = |slot: &mut Slot, item: ReleaseItemOptions| {
+    let validate = |slot: &mut Slot, item: ReleaseItem| {
         let (id, body) = item.into_parts();
         let lease = LeasePath::of(&id)?;
         if !slot.is_admitted() {

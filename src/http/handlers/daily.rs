@@ -123,8 +123,10 @@ fn page_response(page: UsagePage, today: Date) -> Response {
         format!("usage up to {day} may be incomplete: region {region} was removed on that day, with its rows")
     }));
     list.warnings.extend(restores.iter().map(|restore| {
-        let (from, to, region) = (days::format(restore.backup_day), days::format(restore.day), &restore.region);
-        format!("usage from {from} to {to} may be incomplete: region {region} was restored from a backup of {from}")
+        let (from, to) = (days::format(restore.backup_day), days::format(restore.day));
+        let restored =
+            if restore.is_of_cluster() { "the cluster".to_owned() } else { format!("region {}", restore.region) };
+        format!("usage from {from} to {to} may be incomplete: {restored} was restored from a backup of {from}")
     }));
     json_response(&list)
 }

@@ -18,7 +18,7 @@ use axum::http::{HeaderMap, HeaderName, header};
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt, stream};
 use ratequeue_api::caps::{EVENT_PLACE_LEN_MAX, EVENT_RESOURCES_MAX};
-use ratequeue_api::detail::EventDetail;
+use ratequeue_api::event::Event;
 use ratequeue_limiter::ResourceName;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -64,7 +64,7 @@ pub struct EventParams {
     get, path = "/v1/events", operation_id = "streamEvents", tag = "monitoring",
     params(EventParams, ("Last-Event-ID" = Option<String>, Header, description = "The id of the last message received, to resume after it")),
     responses(
-        (status = 200, description = "A stream of events", body = EventDetail, content_type = "text/event-stream"),
+        (status = 200, description = "A stream of events", body = Event, content_type = "text/event-stream"),
         (status = 404, description = "A requested resource does not exist"),
         (status = 429, description = "Too many streams are open"),
     )
@@ -230,7 +230,7 @@ fn message(kind: &str, data: &impl Serialize, id: &str) -> String {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use ratequeue_api::event::EventType;
+    use ratequeue_api::event::EventKind;
 
     use super::*;
 
@@ -258,7 +258,7 @@ mod tests {
         let mut cursors =
             Cursors(BTreeMap::from([("eu".to_owned(), (7, 0)), ("global".to_owned(), (3, 0))]));
         let event = |index, ordinal| PublishedEvent {
-            kind: EventType::Granted,
+            kind: EventKind::Granted,
             resource: None,
             index,
             ordinal,
@@ -274,13 +274,13 @@ mod tests {
 
     #[test]
     fn parses_filter_lists_and_rejects_invalid_ones() {
-        let kinds: BTreeSet<EventType> = list(Some("granted,released")).unwrap();
+        let kinds: BTreeSet<EventKind> = list(Some("granted,released")).unwrap();
         assert_eq!(
             kinds.into_iter().collect::<Vec<_>>(),
-            [EventType::Granted, EventType::Released]
+            [EventKind::Granted, EventKind::Released]
         );
-        assert!(list::<EventType>(None).unwrap().is_empty());
-        assert!(list::<EventType>(Some("granted,")).is_err());
+        assert!(list::<EventKind>(None).unwrap().is_empty());
+        assert!(list::<EventKind>(Some("granted,")).is_err());
         assert!(resource_names(Some("a,b")).is_ok() && resource_names(Some("a,,b")).is_err());
         let many: Vec<_> = (0..=EVENT_RESOURCES_MAX).map(|n| format!("r{n}")).collect();
         assert!(resource_names(Some(&many.join(","))).is_err());

@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::response::Response;
 use ratequeue_api::caps::{CURSOR_LEN_MAX, HOLD_MS_MAX, PAGE_ITEMS_DEFAULT, PAGE_ITEMS_MAX};
 use ratequeue_api::lease::Load;
-use ratequeue_api::{ExtendOptions, LeaseDetail, List, ReleaseOptions, ReleasedDetail};
+use ratequeue_api::{ExtendRequest, Lease, List, ReleaseRequest, Released};
 use ratequeue_limiter::{Basis, Extend, Phase, Release, TtlMs};
 use serde::Deserialize;
 
@@ -37,7 +37,7 @@ pub struct GetParams {
     get, path = "/v1/leases/{id}", operation_id = "getLease", tag = "leases",
     params(("id" = String, Path, description = "The lease id"), GetParams),
     responses(
-        (status = 200, description = "The lease", body = LeaseDetail),
+        (status = 200, description = "The lease", body = Lease),
         (status = 404, description = "The lease does not exist or was evicted"),
         (status = 507, description = "The disk is too full to record the state of the lease"),
     )
@@ -64,9 +64,9 @@ pub async fn get(
 #[utoipa::path(
     post, path = "/v1/leases/{id}/release", operation_id = "releaseLease", tag = "leases",
     params(("id" = String, Path, description = "The lease id")),
-    request_body = ReleaseOptions,
+    request_body = ReleaseRequest,
     responses(
-        (status = 200, description = "The lease was released or cancelled", body = ReleasedDetail),
+        (status = 200, description = "The lease was released or cancelled", body = Released),
         (status = 404, description = "The lease does not exist or was evicted"),
         (status = 410, description = "The lease has expired or ended otherwise"),
     )
@@ -76,7 +76,7 @@ pub async fn release(
     lease: LeasePath,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let body: ReleaseOptions = request.json()?;
+    let body: ReleaseRequest = request.json()?;
     let item = release_item(lease, body, request.into_context())?;
     let routed = only(service.release(&[item]).await)?;
     Ok(respond(routed, |released, group| json_response(&convert::released(released, group))))
@@ -85,7 +85,7 @@ pub async fn release(
 /// Validates a release.
 pub fn release_item(
     lease: LeasePath,
-    mut body: ReleaseOptions,
+    mut body: ReleaseRequest,
     context: RequestContext,
 ) -> Result<ReleaseItem, Failure> {
     let billed = body.billed.take().map(|map| convert::load(Load::Map(map))).transpose()?;
@@ -121,9 +121,9 @@ pub fn release_item(
 #[utoipa::path(
     post, path = "/v1/leases/{id}/extend", operation_id = "extendLease", tag = "leases",
     params(("id" = String, Path, description = "The lease id")),
-    request_body = ExtendOptions,
+    request_body = ExtendRequest,
     responses(
-        (status = 200, description = "The updated lease", body = LeaseDetail),
+        (status = 200, description = "The updated lease", body = Lease),
         (status = 404, description = "The lease does not exist or was evicted"),
         (status = 409, description = "The lease is not held"),
         (status = 410, description = "The lease has expired"),
@@ -134,7 +134,7 @@ pub async fn extend(
     lease: LeasePath,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let (ttl_ms, report) = request.json::<ExtendOptions>()?.into_parts();
+    let (ttl_ms, report) = request.json::<ExtendRequest>()?.into_parts();
     let (used, feedback) = convert::report(report)?;
     let ttl_ms = ttl_ms.map(TtlMs::new).transpose()?;
     let extend = Extend { lease: lease.id, ttl_ms, used, feedback };
@@ -203,7 +203,7 @@ fn matches_state(cursor: LeaseCursor, state: Option<ListState>) -> bool {
     get, path = "/v1/resources/{name}/leases", operation_id = "listLeases", tag = "resources",
     params(("name" = String, Path), ListParams),
     responses(
-        (status = 200, description = "One page of held and waiting leases", body = List<LeaseDetail>),
+        (status = 200, description = "One page of held and waiting leases", body = List<Lease>),
         (status = 404, description = "The resource does not exist"),
     )
 )]
@@ -237,7 +237,7 @@ fn page_response(page: LeasePage, group: &str) -> Response {
     json_response(&List { items, next_cursor: page.next.map(cursor_text), unreachable: Vec::new() })
 }
 
-fn listed_lease(listed: &ListedLease, group: &str) -> LeaseDetail {
+fn listed_lease(listed: &ListedLease, group: &str) -> Lease {
     let mut lease = convert::lease(&listed.view, group, true);
     lease.skipped = listed.is_skipped;
     lease.blocked_by = listed.blockers.as_ref().map(convert::blocked_by).unwrap_or_default();

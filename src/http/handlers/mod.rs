@@ -6,6 +6,7 @@ pub mod cluster;
 pub mod daily;
 pub mod dashboard;
 pub mod delete_usage;
+mod edit;
 pub mod events;
 pub mod keys;
 pub mod leases;

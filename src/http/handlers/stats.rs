@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use ratequeue_api::detail::{LimitStatsDetail, SeriesDetail, StatsDetail};
-use ratequeue_api::watch::{LimitStats, QueueHead};
+use ratequeue_api::series::StatsSeries;
+use ratequeue_api::watch::{LimitStats, QueueHead, ResourceStats};
 use ratequeue_limiter as core;
 use serde::Deserialize;
 
@@ -39,7 +39,7 @@ const NO_FEEDBACK: &str = "The pace keeps rising, because the resource has no qu
     get, path = "/v1/resources/{name}/stats", operation_id = "getResourceStats", tag = "monitoring",
     params(("name" = String, Path, description = "The resource")),
     responses(
-        (status = 200, description = "The statistics, as this node sees them", body = StatsDetail),
+        (status = 200, description = "The statistics, as this node sees them", body = ResourceStats),
         (status = 404, description = "The resource does not exist"),
     )
 )]
@@ -57,7 +57,7 @@ fn stats_response(name: &core::ResourceName, status: ResourceStatus, group: &str
     let lane_limits = lane_limits.iter();
     let lane_limits = lane_limits.map(|(lane, it)| (lane.to_string(), convert::lanes::limits(it)));
 
-    let mut stats = StatsDetail::default();
+    let mut stats = ResourceStats::default();
     stats.queue_depth = usage.queue_depth;
     stats.queue_load = usage.queue_load;
     stats.oldest_wait_ms = usage.oldest_wait_ms;
@@ -89,7 +89,7 @@ pub(super) fn wire_limits(
     resource: &core::ResourceName,
     limits: &[core::LimitUsage],
     spec: &core::ResourceSpec,
-) -> BTreeMap<String, LimitStatsDetail> {
+) -> BTreeMap<String, LimitStats> {
     let has_feedback = limits.iter().any(|limit| {
         limit.provider_limit.is_some()
             || limit.debited > 0
@@ -111,14 +111,13 @@ fn wire_limit(
     resource: &core::ResourceName,
     limit: &core::LimitUsage,
     spec: &core::ResourceSpec,
-) -> LimitStatsDetail {
-    let mut stats = LimitStatsDetail::from(LimitStats {
-        quota: limit.quota,
-        capacity: limit.capacity,
-        used: limit.used,
-        remaining: limit.remaining,
-        utilization: ratio(limit.used, limit.capacity),
-    });
+) -> LimitStats {
+    let mut stats = LimitStats::default();
+    stats.quota = limit.quota;
+    stats.capacity = limit.capacity;
+    stats.used = limit.used;
+    stats.remaining = limit.remaining;
+    stats.utilization = ratio(limit.used, limit.capacity);
     stats.quota_used = Some(limit.quota_used);
     stats.quota_utilization = Some(ratio(limit.quota_used, limit.paced_quota()));
     let is_rate = limit.window_ms.is_some() || limit.resets_in_ms.is_some();
@@ -186,7 +185,7 @@ pub struct SeriesParams {
     get, path = "/v1/stats", operation_id = "getStatsSeries", tag = "monitoring",
     params(SeriesParams),
     responses(
-        (status = 200, description = "The series that this node has recorded", body = SeriesDetail),
+        (status = 200, description = "The series that this node has recorded", body = StatsSeries),
         (status = 429, description = "Too many lists are queued"),
     )
 )]
@@ -221,7 +220,7 @@ pub async fn series(
     Ok(respond(routed, |status, _| json_response(&wire_series(status))))
 }
 
-fn wire_series(SeriesReport { mut series, heads }: SeriesReport) -> SeriesDetail {
+fn wire_series(SeriesReport { mut series, heads }: SeriesReport) -> StatsSeries {
     let heads = heads.iter().map(|(name, group, head)| (name.to_string(), wire_head(head, group)));
     series.heads = heads.collect();
     series

@@ -8,10 +8,10 @@ use serde::Deserialize;
 
 use super::respond;
 use super::stats::{resets_in_ms, wire_limits};
-use crate::http::convert;
 use crate::http::extract::{BufferedRequest, QueryParams, RequestKey, ResourcePath};
 use crate::http::problem::Failure;
 use crate::http::response::json_response;
+use crate::http::{convert, money};
 use crate::service::{Service, UsageReport};
 
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
@@ -66,15 +66,16 @@ pub async fn set(
     RequestKey(key): RequestKey,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let UsageUpdate { used, lane, .. } = request.json()?;
-    let (used, lane) = (convert::used_by_limit(&used)?, convert::lanes::named(lane.as_deref())?);
+    let update: UsageUpdate = request.json_with_money()?;
+    let used = convert::used_by_limit(&update.used)?;
+    let lane = convert::lanes::named(update.lane.as_deref())?;
     let set = SetUsage { request: key, resource, lane, used };
     Command::SetUsage(set.clone()).validate()?;
-    let of_instance = service.new_instance_warning(&set.resource).await;
-    let routed = service.set_usage(&set, &request.into_context()).await?;
+    let context = request.into_context();
+    money::check_usage(&service, &set, &update, &context).await?;
+    let routed = service.set_usage(&set, &context).await?;
     Ok(respond(routed, |report, _| {
-        let warnings = service.unaware_regions(None, &report.spec).into_iter().chain(of_instance);
-        usage_response(&set.resource, &report, warnings.collect())
+        usage_response(&set.resource, &report, service.unaware_regions(None, &report.spec))
     }))
 }
 

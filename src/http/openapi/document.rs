@@ -2,7 +2,7 @@
 //! error responses, headers and parameter bounds.
 
 use ratequeue_api::caps::{CURSOR_LEN_MAX, EVENT_PLACE_LEN_MAX, PAGE_ITEMS_MAX};
-use ratequeue_api::{Problem, header as names};
+use ratequeue_api::header as names;
 use ratequeue_limiter::caps::{REQUEST_ID_LEN_MAX, RESOURCE_NAME_LEN_MAX};
 use serde_json::{Map, Value, json};
 
@@ -57,9 +57,6 @@ pub fn complete(api: &mut Value) {
         let mut response = json!({"description": description});
         complete_response(status, true, &mut response);
         api["components"]["responses"][name] = response;
-    }
-    if let Some(Value::Array(codes)) = api.pointer_mut("/components/schemas/ErrorCode/enum") {
-        codes.extend(Problem::NEWER_CODES.iter().map(|(code, ..)| Value::from(*code)));
     }
 
     for (path, item) in entries(&mut api["paths"]) {

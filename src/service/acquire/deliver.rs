@@ -129,13 +129,8 @@ impl Service {
         let view = (is_map || ttl_ms.is_some())
             .then(|| group.read(|state| state.resource(&lease.resource)));
         let Some(view) = view.flatten() else { return Vec::new() };
-        let mut all = match warnings::uncounted(&view, "load", load) {
-            Some(warning) => vec![warning],
-            None if is_map && matches!(lease.phase, Phase::Held(_)) => {
-                self.unnamed.record_load(&view, load)
-            }
-            None => Vec::new(),
-        };
+        let is_granted = is_map && matches!(lease.phase, Phase::Held(_));
+        let mut all = if is_granted { self.unnamed.record_load(&view, load) } else { Vec::new() };
         all.extend(warnings::capped_ttl(&view.spec, *ttl_ms));
         all
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, SelectAll};
 use futures::{Stream, StreamExt};
-use ratequeue_api::event::{EventKind, EventType, EventsGap, EventsLagged, EventsReady};
+use ratequeue_api::event::{EventKind, EventsGap, EventsLagged, EventsReady};
 use ratequeue_limiter::{Action, LEVEL_FEEDBACK, LEVEL_PACE, ResourceName};
 use ratequeue_raft::EventsError;
 use tokio::sync::OwnedSemaphorePermit;
@@ -33,7 +33,7 @@ pub struct EventQuery {
     /// Empty means all resources.
     pub resources: BTreeSet<ResourceName>,
     /// Empty means all kinds.
-    pub kinds: BTreeSet<EventType>,
+    pub kinds: BTreeSet<EventKind>,
     /// A region or `global`. Defaults to both groups of this node.
     pub region: Option<String>,
     /// The positions to resume from. A group without one starts now.
@@ -110,7 +110,7 @@ impl Service {
             filter.kinds = original_kinds();
         } else if filter.kinds.is_empty() && member.global.level() < LEVEL_PACE {
             filter.kinds =
-                EventType::ALL.iter().copied().filter(|kind| *kind < EventType::Paced).collect();
+                EventKind::ALL.iter().copied().filter(|kind| *kind < EventKind::Paced).collect();
         }
 
         // A page that is not full means that the journal is exhausted, so that the reader may rest.
@@ -132,8 +132,8 @@ impl Service {
 }
 
 /// Returns the event kinds that version 0.1 knows.
-pub fn original_kinds() -> BTreeSet<EventType> {
-    EventKind::ALL.iter().filter_map(|kind| kind.as_str().parse().ok()).collect()
+pub fn original_kinds() -> BTreeSet<EventKind> {
+    EventKind::ALL.iter().copied().filter(|kind| *kind < EventKind::Paused).collect()
 }
 
 /// Returns the groups that a stream must read.

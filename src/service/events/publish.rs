@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use ratequeue_api::detail::EventDetail;
-use ratequeue_api::event::EventType;
-use ratequeue_api::{ErrorCode, Pause, Problem};
+use ratequeue_api::event::{Event as WireEvent, EventKind as WireEventKind};
+use ratequeue_api::{ErrorCode, Pause};
 use ratequeue_limiter::{
     EndDetails, Event, EventKind, LeaseState, Load, PauseView, Rejection, ResourceName, WorkOutcome,
 };
@@ -47,7 +46,7 @@ pub fn all(
                     }
                 }
             }
-            JournalEntry::NewLeader { .. } => publish(EventType::LeaderChanged, None, 0, 1),
+            JournalEntry::NewLeader { .. } => publish(WireEventKind::LeaderChanged, None, 0, 1),
         }
     }
     published
@@ -55,8 +54,8 @@ pub fn all(
 
 /// Serializes each event of a batch. An internal event becomes an empty string.
 fn texts(group: &Group, batch: &EventBatch) -> Box<[Arc<str>]> {
-    let header = |ordinal, kind: EventType| {
-        let mut detail = EventDetail::default();
+    let header = |ordinal, kind: WireEventKind| {
+        let mut detail = WireEvent::default();
         detail.kind = kind.to_string();
         detail.group = group.name().to_owned();
         detail.log_index = batch.index;
@@ -64,7 +63,7 @@ fn texts(group: &Group, batch: &EventBatch) -> Box<[Arc<str>]> {
         detail.at_ms = unix_ms(batch.at);
         detail
     };
-    let json = |detail: Option<EventDetail>| {
+    let json = |detail: Option<WireEvent>| {
         detail.and_then(|detail| serde_json::to_string(&detail).ok()).unwrap_or_default().into()
     };
 
@@ -76,7 +75,7 @@ fn texts(group: &Group, batch: &EventBatch) -> Box<[Arc<str>]> {
             (1..).zip(events).map(detail).map(json).collect()
         }
         JournalEntry::NewLeader { leader, term } => {
-            let mut detail = header(1, EventType::LeaderChanged);
+            let mut detail = header(1, WireEventKind::LeaderChanged);
             (detail.leader, detail.term) = (Some(*leader), Some(*term));
             [json(Some(detail))].into()
         }
@@ -90,28 +89,30 @@ fn unix_ms(at: Instant) -> u64 {
 }
 
 /// Returns `None` for an event that is internal.
-fn public_kind(kind: &EventKind) -> Option<EventType> {
+fn public_kind(kind: &EventKind) -> Option<WireEventKind> {
     Some(match kind {
-        EventKind::Queued { .. } => EventType::Queued,
-        EventKind::Granted { .. } => EventType::Granted,
+        EventKind::Queued { .. } => WireEventKind::Queued,
+        EventKind::Granted { .. } => WireEventKind::Granted,
         EventKind::Ended { state, .. } => match state {
-            LeaseState::Released => EventType::Released,
-            LeaseState::Expired => EventType::Expired,
-            LeaseState::Cancelled => EventType::Cancelled,
-            LeaseState::TimedOut => EventType::TimedOut,
-            LeaseState::Lapsed => EventType::Lapsed,
+            LeaseState::Released => WireEventKind::Released,
+            LeaseState::Expired => WireEventKind::Expired,
+            LeaseState::Cancelled => WireEventKind::Cancelled,
+            LeaseState::TimedOut => WireEventKind::TimedOut,
+            LeaseState::Lapsed => WireEventKind::Lapsed,
             // No lease ends as waiting or held.
-            LeaseState::Rejected | LeaseState::Waiting | LeaseState::Held => EventType::Rejected,
+            LeaseState::Rejected | LeaseState::Waiting | LeaseState::Held => {
+                WireEventKind::Rejected
+            }
         },
-        EventKind::Refused { .. } => EventType::Rejected,
-        EventKind::LimitsChanged { .. } => EventType::LimitChanged,
-        EventKind::Deleted => EventType::Deleted,
-        EventKind::Paused(_) => EventType::Paused,
-        EventKind::Resumed => EventType::Resumed,
-        EventKind::Reported { outcome: WorkOutcome::Throttled, .. } => EventType::Throttled,
-        EventKind::UsageWarning => EventType::UsageWarning,
-        EventKind::Paced { .. } => EventType::Paced,
-        EventKind::UsageSet { .. } => EventType::UsageSet,
+        EventKind::Refused { .. } => WireEventKind::Rejected,
+        EventKind::LimitsChanged { .. } => WireEventKind::LimitChanged,
+        EventKind::Deleted => WireEventKind::Deleted,
+        EventKind::Paused(_) => WireEventKind::Paused,
+        EventKind::Resumed => WireEventKind::Resumed,
+        EventKind::Reported { outcome: WorkOutcome::Throttled, .. } => WireEventKind::Throttled,
+        EventKind::UsageWarning => WireEventKind::UsageWarning,
+        EventKind::Paced { .. } => WireEventKind::Paced,
+        EventKind::UsageSet { .. } => WireEventKind::UsageSet,
         EventKind::Reported { .. }
         | EventKind::Refunded { .. }
         | EventKind::Debited { .. }
@@ -134,7 +135,7 @@ fn reason(rejection: Rejection) -> String {
         Rejection::InvalidBudget => ErrorCode::InvalidResource,
         Rejection::TooManyLeases => ErrorCode::TooManyRequests,
         Rejection::ResourceDeleted => ErrorCode::ResourceDeleted,
-        Rejection::Paused => return Problem::PAUSED.to_owned(),
+        Rejection::Paused => ErrorCode::Paused,
     };
     code.as_str().to_owned()
 }
@@ -149,7 +150,7 @@ pub fn wire_pause(view: &PauseView) -> Pause {
 }
 
 /// Adds the fields that depend on the resource and the kind of event.
-fn describe(mut detail: EventDetail, event: &Event) -> EventDetail {
+fn describe(mut detail: WireEvent, event: &Event) -> WireEvent {
     if event.resource.is_template() {
         detail.template = Some(event.resource.template_name().to_owned());
     } else {

@@ -63,7 +63,7 @@ table! {
     THROTTLED: Counter "ratequeue_throttled_total", "reports", ["resource"],
         "Provider 429s that clients reported with the outcome throttled.";
     USAGE_WARNINGS: Counter "ratequeue_usage_warnings_total", "requests", ["resource"],
-        "Requests whose load or used map matched no limit, usually because of a misspelled dimension.";
+        "Requests whose usage report matched no limit, usually because of a misspelled dimension.";
 
     PAUSED: Gauge "ratequeue_paused", "boolean", ["resource", "cause"],
         "1 while the resource is paused for this cause: manual or throttled. Leader only.";

@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ratequeue_api::detail::{RecentCounts, ThroughputDetail};
-use ratequeue_api::watch::{Percentiles, Throughput};
+use ratequeue_api::watch::{Percentiles, RecentCounts, Throughput};
 use ratequeue_limiter::{GrantPath, LaneName, NamePattern};
 
 use super::corrected::Corrected;
@@ -162,7 +161,7 @@ impl Second {
 /// The last 10 seconds of a resource.
 #[derive(Debug, Default)]
 pub struct Recent {
-    pub throughput: ThroughputDetail,
+    pub throughput: Throughput,
     pub wait_ms: Option<Percentiles>,
     pub counts: RecentCounts,
     pub lanes: BTreeMap<LaneName, Grants>,
@@ -255,11 +254,10 @@ impl Activity {
         totals.load_used = counts.load_used;
 
         let per_s = |n: u64| ratio(n, RECENT_S);
-        let mut throughput = ThroughputDetail::from(Throughput {
-            granted_per_s: per_s(counts.granted),
-            released_per_s: per_s(counts.released),
-            rejected_per_s: per_s(counts.failed()),
-        });
+        let mut throughput = Throughput::default();
+        throughput.granted_per_s = per_s(counts.granted);
+        throughput.released_per_s = per_s(counts.released);
+        throughput.rejected_per_s = per_s(counts.failed());
         throughput.fast_per_s = per_s(counts.fast);
         Recent {
             counts: totals,

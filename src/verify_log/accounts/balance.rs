@@ -57,6 +57,8 @@ impl Balances {
                 !entry.is_stable(name)
                     || balance.version != entry.version(name)
                     || (entry.reports_period && calendars.next().is_some())
+                    || (!balance.is_copy
+                        && balance.limits.values().any(|it| it.has_returned(entry)))
             });
             let balance = slot.as_mut()?;
             // A copy's periods end with a view, which is a change.
@@ -220,8 +222,13 @@ impl LimitBalance {
 
     fn enter_period(&mut self, entry: Entry<'_>) {
         if let Some(period) = entry.period(&self.spec) {
-            self.count.enter_period(period.generation);
+            self.count.enter_period(period.into());
         }
+    }
+
+    /// Returns true if the calendar has come back to a period. The balance may be younger than that.
+    fn has_returned(&self, entry: Entry<'_>) -> bool {
+        entry.period(&self.spec).is_some_and(|period| self.count.shares_usage_with(period.into()))
     }
 
     /// Returns true if a cost certainly fits beside `used` units. A cost of 0 needs one free unit,

@@ -8,6 +8,7 @@ use ratequeue_limiter::{
 use super::balance::Balances;
 use super::charge::{Charge, Progress};
 use super::daily::{Change, Sums, known_day};
+use super::dropped::Rows;
 use super::entry::{Entry, Version};
 use super::request::{Request, dimension};
 use super::usage::{Kind, Report, Usage};
@@ -23,6 +24,8 @@ pub struct Bill {
     /// `None` if its prices or some of its reports are unknown.
     usage: Option<Usage>,
     pub charges: Vec<Charge>,
+    /// `None` if they are unknown, as after a change of its resource.
+    pub rows: Option<Rows>,
     end: Option<End>,
     /// True after the first release of an expired lease, since only that counts.
     is_released_late: bool,
@@ -54,6 +57,7 @@ impl Bill {
             granted: entry.state.now(),
             usage: terms.map(|(load, spec)| Usage::new(load, entry.prices(spec))),
             charges: Vec::new(),
+            rows: None,
             end: None,
             is_released_late: false,
         }
@@ -195,6 +199,12 @@ impl Bill {
             )
             .into(),
         )
+    }
+
+    /// The addition to its rows if it ends without a release; `None` if that is unknown.
+    pub fn estimate(&self) -> Option<Change> {
+        let usage = self.usage.as_ref().filter(|usage| usage.total.is_none())?;
+        Some(Sums::of_lease(&usage.load, usage.spend, false).into())
     }
 
     /// Returns true if the release had the real usage; `None` if that is unknown.

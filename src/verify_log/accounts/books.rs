@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use ratequeue_limiter::{
     Acquire, BlockEvent, BudgetEvent, Command, Corrections, Event, EventKind, Extend, GrantPath,
-    LeaseId, LeaseState, LimitName, Load, Refusal, Release, ResourceName, State,
+    LEVEL_EDITS, LeaseId, LeaseState, LimitName, Load, Refusal, Release, ResourceName, State,
 };
 use ratequeue_raft::Replayed;
 
@@ -12,6 +12,7 @@ use super::balance::Balances;
 use super::bill::Bill;
 use super::charge::Charge;
 use super::daily::{Change, Daily, Sums, Table};
+use super::dropped::{Dropped, Rows};
 use super::entry::Entry;
 use super::rejections;
 use super::request::Request;
@@ -28,6 +29,7 @@ pub struct Books {
     prune_at: usize,
     daily: Daily,
     monthly: Daily,
+    dropped: Dropped,
     /// The rejected acquires of the present entry whose events have yet to come.
     pub rejected: VecDeque<Acquire>,
     /// The leases that the present entry concerns.
@@ -38,7 +40,13 @@ pub struct Books {
 impl Books {
     pub fn new(group: &str, state: &State) -> Self {
         let [daily, monthly] = [Table::Daily, Table::Monthly].map(|table| Daily::new(table, state));
-        Self { group: group.to_owned(), daily, monthly, ..Self::default() }
+        Self {
+            group: group.to_owned(),
+            daily,
+            monthly,
+            dropped: Dropped::new(state),
+            ..Self::default()
+        }
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others concern only the balances")]
@@ -56,7 +64,23 @@ impl Books {
                 granted = self.bills.get(lease).map(|bill| bill.granted);
                 self.correct(entry, &event.resource, *lease, corrections);
             }
-            EventKind::Ended { lease, .. } => granted = held.get(lease).map(|held| held.granted),
+            EventKind::Ended { lease, .. } => {
+                granted = held.get(lease).map(|held| held.granted);
+                self.dropped.end(*lease);
+            }
+            EventKind::LimitsChanged { .. } => {
+                for lease in held.keys() {
+                    self.bills.entry(*lease).and_modify(|bill| bill.rows = None);
+                }
+            }
+            EventKind::Deleted if entry.state.feature_level() >= LEVEL_EDITS => {
+                self.dropped.expect(&event.resource, held.keys().copied());
+                // The name is in use again, so `held` may lack the leases of its former resource.
+                if entry.exists(&event.resource) {
+                    self.daily.add_to_unknown_lane(&event.resource);
+                    self.monthly.add_to_unknown_lane(&event.resource);
+                }
+            }
             EventKind::Block(BlockEvent::SettledLate { .. }) => {
                 self.daily.add_to_unknown_lane(&event.resource);
                 self.monthly.add_to_unknown_lane(&event.resource);
@@ -78,6 +102,7 @@ impl Books {
             self.daily.restart_if(true);
         }
         self.apply_reports(entry, replayed);
+        self.count_dropped(entry);
         for lease in std::mem::take(&mut self.touched) {
             self.check_bill(entry, lease);
         }
@@ -104,13 +129,20 @@ impl Books {
 
     fn grant(&mut self, entry: Entry<'_>, resource: &ResourceName, lease: LeaseId, is_fast: bool) {
         let spec = entry.spec(resource);
+        if spec.is_none() && entry.state.feature_level() >= LEVEL_EDITS {
+            // The entry may also delete the resource, whose ledger then never holds the lease.
+            self.dropped.expect(resource, std::iter::once(lease));
+        }
         if spec.as_ref().is_some_and(|spec| !spec.is_billed() && spec.usage_days == 0) {
             return;
         }
         // The permits of a block that is older than the budgets or prices are not billed.
         let spec = spec.filter(|spec| !(is_fast && spec.is_billed()));
-        let load = entry.state.lease(lease, entry.state.now()).map(|view| view.load);
-        self.bills.insert(lease, Bill::new(entry, resource, load.zip(spec.as_deref())));
+        let view = entry.state.lease(lease, entry.state.now());
+        let (load, lane) = view.map(|view| (view.load, view.lane)).unzip();
+        let mut bill = Bill::new(entry, resource, load.zip(spec.as_deref()));
+        bill.rows = spec.zip(lane).map(|(spec, lane)| Rows::new(&spec, lane));
+        self.bills.insert(lease, bill);
         self.touched.insert(lease);
     }
 
@@ -295,6 +327,27 @@ impl Books {
             self.monthly.add_to_unknown_lane(&view.resource);
         }
         self.daily.add(&view.resource, view.lane.as_ref(), more.filter(|_| spec.is_some()));
+    }
+
+    /// Expects the held leases that the entry has dropped in their usage rows.
+    fn count_dropped(&mut self, entry: Entry<'_>) {
+        let (leases, has_unknown) = self.dropped.finish(entry.state);
+        self.daily.restart_if(has_unknown);
+        for (lease, resource) in leases {
+            let bill = self.bills.get(&lease);
+            let Some((rows, more)) = bill.and_then(|it| Some((it.rows.as_ref()?, it.estimate())))
+            else {
+                self.daily.add_to_unknown_lane(&resource);
+                self.monthly.add_to_unknown_lane(&resource);
+                continue;
+            };
+            let lane = rows.lane.as_ref();
+            let is_known = rows.is_priced && !self.daily.may_be_unpriced(&resource, lane);
+            self.monthly.add(&resource, lane, more.clone().filter(|_| is_known));
+            if rows.is_daily {
+                self.daily.add(&resource, lane, more);
+            }
+        }
     }
 
     fn check_bill(&mut self, entry: Entry<'_>, lease: LeaseId) {

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Corrections, LimitName, LimitSpec, Load, LogTime, ResourceName, Rule, TrueUp,
+    Corrections, LEVEL_EDITS, LimitName, LimitSpec, Load, LogTime, ResourceName, Rule, TrueUp,
 };
 
 use super::balance::Balances;
 use super::entry::{Entry, Version};
 use super::request::{Request, units};
+use crate::verify_log::definitions::counts_alike;
+use crate::verify_log::limit::caps_debt;
 
 /// The charge of a lease to a budget.
 #[derive(Debug)]
@@ -18,6 +20,8 @@ pub struct Charge {
     limits: BTreeMap<LimitName, Line>,
     /// False if the limits or the request at the grant are unknown.
     is_recounted: bool,
+    /// True once a correction may name a limit differently from the grant.
+    may_be_renamed: bool,
 }
 
 /// The charge under one limit.
@@ -67,6 +71,7 @@ impl Charge {
             version: entry.version(budget),
             limits: charged.iter().map(|(name, units)| (name.clone(), line(*units))).collect(),
             is_recounted: false,
+            may_be_renamed: false,
         }
     }
 
@@ -85,7 +90,9 @@ impl Charge {
         for (name, limit) in &spec.limits {
             let line = self.limits.entry(name.clone()).or_default();
             let (charged, cost) = (line.charged, request.cost(limit).unwrap_or(0));
-            if charged > cost || (charged < cost && !is_over) {
+            if charged > cost
+                || (charged < cost && !(is_over && caps_debt(limit, entry.level_before)))
+            {
                 return Some(format!(
                     "was charged {charged} to {name} of {budget}, but costs {cost}"
                 ));
@@ -120,6 +127,16 @@ impl Charge {
         }
     }
 
+    /// Returns true if each limit of the grant has had its name, cost and period throughout the entry.
+    fn has_its_limits(&self, entry: Entry<'_>) -> bool {
+        entry.spec(&self.budget).is_some_and(|spec| {
+            self.limits.iter().all(|(name, line)| {
+                let both = line.spec.as_ref().zip(spec.limits.get(name));
+                both.is_some_and(|(before, after)| counts_alike(before, after))
+            })
+        })
+    }
+
     /// Ends an entry, and returns its wrong corrections.
     pub fn finish(
         &mut self,
@@ -127,8 +144,11 @@ impl Charge {
         balances: &mut Balances,
         lease: Progress,
     ) -> Vec<String> {
+        let is_unchanged = entry.version(&self.budget) == self.version;
+        self.may_be_renamed |= entry.state.feature_level() >= LEVEL_EDITS
+            && !(self.is_recounted && (is_unchanged || self.has_its_limits(entry)));
         let (budget, mut found) = (&self.budget, Vec::new());
-        let is_unchanged = entry.version(budget) == self.version;
+        let charged_most = self.limits.values().map(|line| line.charged).max().unwrap_or(0);
         for (name, line) in &mut self.limits {
             let Pending { refunded, debited, excess, last } = std::mem::take(&mut line.pending);
             let counted = line.charged.saturating_add(line.debt);
@@ -137,7 +157,9 @@ impl Charge {
                 last.map_or(0, |used| counted.saturating_add(debited).saturating_sub(used));
             let unused = if lease.is_undone { line.charged } else { unused.min(line.charged) };
 
-            let (refund, debit) = if !(lease.is_recounted && self.is_recounted) {
+            let (refund, debit) = if self.may_be_renamed {
+                (0..=if lease.is_closed { charged_most } else { 0 }, 0..=u64::MAX)
+            } else if !(lease.is_recounted && self.is_recounted) {
                 (0..=if lease.is_closed { line.charged } else { 0 }, 0..=u64::MAX)
             } else if let Some(spec) = line.spec.as_ref().filter(|_| is_unchanged) {
                 let refund =
@@ -149,12 +171,9 @@ impl Charge {
                 let may_be_reset = lease.is_amended
                     && spec.calendar().is_some()
                     && !line.still_counts(entry, lease.granted);
-                let least_debit = if may_be_reset || limit.is_none_or(|it| it.may_drop_debt(entry))
-                {
-                    0
-                } else {
-                    debit
-                };
+                let may_be_dropped = limit.is_none_or(|it| it.may_drop_debt(entry))
+                    && caps_debt(spec, entry.level_before);
+                let least_debit = if may_be_reset || may_be_dropped { 0 } else { debit };
                 let least_refund = if line.still_counts(entry, lease.granted) { refund } else { 0 };
                 (least_refund..=refund, least_debit..=debit)
             } else {

@@ -49,6 +49,8 @@ pub struct Entry<'a> {
     pub changes: &'a Changes,
     /// True if it may have reset a calendar, or moved the end of a period.
     pub reports_period: bool,
+    /// The feature level before it.
+    pub level_before: u32,
 }
 
 impl Entry<'_> {

@@ -14,6 +14,7 @@ mod bill;
 mod books;
 mod charge;
 mod daily;
+mod dropped;
 mod entry;
 mod rejections;
 mod request;
@@ -39,17 +40,20 @@ pub struct Accounts {
     /// The present entry.
     index: u64,
     reports_period: bool,
+    /// The feature level before the present entry.
+    level: u32,
     books: Books,
 }
 
 impl Accounts {
     pub fn new(group: &str, state: &State) -> Self {
-        Self { books: Books::new(group, state), ..Self::default() }
+        Self { books: Books::new(group, state), level: state.feature_level(), ..Self::default() }
     }
 
     fn split<'a>(&'a mut self, state: &'a State) -> (Entry<'a>, &'a mut Books) {
-        let Self { changes, index, reports_period, books } = self;
-        (Entry { index: *index, state, changes, reports_period: *reports_period }, books)
+        let Self { changes, index, reports_period, level, books } = self;
+        let (index, reports_period, level_before) = (*index, *reports_period, *level);
+        (Entry { index, state, changes, reports_period, level_before }, books)
     }
 
     /// Takes a resource and its held leases from the checkpoint.
@@ -89,6 +93,8 @@ impl Accounts {
     /// Ends an entry, and returns its breaches by resource.
     pub fn finish(&mut self, replayed: &Replayed, state: &State) -> Vec<(ResourceName, String)> {
         let (entry, books) = self.split(state);
-        books.finish(entry, replayed)
+        let breaches = books.finish(entry, replayed);
+        self.level = state.feature_level();
+        breaches
     }
 }

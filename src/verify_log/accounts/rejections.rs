@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 
 use ratequeue_limiter::{
     Acquire, Call, Command, EventKind, LaneName, LeaseId, LimitSpec, Load, LogTime, Refusal,
-    Rejection, ResourceName, State, caps,
+    Rejection, ResourceName, ResourceSpec, State, caps,
 };
 use ratequeue_raft::Replayed;
 
@@ -90,6 +90,15 @@ pub fn reasons(
     Some(reasons.into_iter().filter_map(|(reason, applies)| applies.then_some(reason)).collect())
 }
 
+/// The wait that a resource allows. Unless someone has set its maximum, that applies only to the
+/// largest wait, which stands for no timeout.
+fn longest_wait_ms(acquire: &Acquire, spec: &ResourceSpec) -> u64 {
+    match acquire.wait_ms.get() {
+        wait_ms @ ..caps::DURATION_MS_MAX if spec.uncapped_waits => wait_ms,
+        wait_ms => wait_ms.min(spec.queue.max_wait_ms),
+    }
+}
+
 /// Checks that an acquire that was rejected instead of queued could not have been granted in time,
 /// even after a full refund of the `held` leases.
 pub fn early(
@@ -98,7 +107,7 @@ pub fn early(
     (Request { resource, spec, load, lane, .. }, acquire): (Request<'_>, &Acquire),
     held: &HashMap<LeaseId, Held>,
 ) -> Option<String> {
-    let mut wait_ms = acquire.wait_ms.get().min(spec.queue.max_wait_ms);
+    let mut wait_ms = longest_wait_ms(acquire, spec);
     if wait_ms == 0 {
         return None;
     }
@@ -107,7 +116,7 @@ pub fn early(
     }
     let members = acquire.alternatives.iter().chain([&acquire.resource]);
     for member in members.filter_map(|name| entry.spec(name)) {
-        wait_ms = wait_ms.max(acquire.wait_ms.get().min(member.queue.max_wait_ms));
+        wait_ms = wait_ms.max(longest_wait_ms(acquire, &member));
     }
 
     let (balance, deadline) = (balances.get(entry, resource)?, entry.state.now().after_ms(wait_ms));

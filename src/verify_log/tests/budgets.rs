@@ -10,6 +10,8 @@ use ratequeue_limiter::{
 use super::*;
 
 mod copies;
+mod edits;
+mod in_full;
 mod random;
 
 const DAY_MS: u64 = 86_400_000;
@@ -22,9 +24,9 @@ pub(super) fn begin_day(number: i64) -> Command {
     Command::BeginPeriod(BeginPeriod { calendar, number, remaining_ms: DAY_MS })
 }
 
-/// Parses a resource name. A name that ends with `:*` refers to a template.
+/// Parses a resource name. A name that ends with `:*` refers to a template, and one with `!` to a plan.
 fn resource(name: &str) -> ResourceName {
-    match name.strip_suffix(":*") {
+    match name.strip_suffix(":*").or_else(|| name.strip_suffix('!')) {
         Some(template) => resource(template).of_template(),
         None => ResourceName::new(name).unwrap(),
     }

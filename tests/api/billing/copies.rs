@@ -34,10 +34,10 @@ async fn an_invalid_combination_names_the_field_and_changes_nothing() {
         client.get("/v1/resources/b").await.is(404);
 
         // The definition is valid without `regional_copies`, but a patch cannot add that setting.
-        client.put("/v1/resources/b", plain).await.is(201);
+        let version = client.put("/v1/resources/b", plain).await.is(201).u64("version");
         let patch = client.patch("/v1/resources/b", json!({"regional_copies": true})).await;
         patch.is(422).assert_detail(&expected);
-        assert_eq!(client.get("/v1/resources/b").await.body["version"], 1);
+        assert_eq!(client.get("/v1/resources/b").await.body["version"], version);
         client.delete("/v1/resources/b").await.is(204);
     }
 }
@@ -48,7 +48,7 @@ async fn the_setting_can_be_added_to_a_budget_in_use_and_warns_when_it_is_missin
     let client = &node.client;
     let plain = json!({"placement": "global", "limits": monthly(10)});
     let created = client.put("/v1/resources/b", plain.clone()).await;
-    assert!(!created.is(201).text.contains("regional_copies"));
+    assert_eq!(created.is(201).body["regional_copies"], false);
     client.granted("b", json!({"load": 6})).await;
     // The regional resource `m` cannot use the global budget `b` until `b` has regional copies.
     let model = json!({"limits": concurrency(9), "budgets": ["b"]});
@@ -75,6 +75,5 @@ async fn the_setting_can_be_added_to_a_budget_in_use_and_warns_when_it_is_missin
     };
     eventually("the region has reported its usage", is_reported).await;
 
-    let dropped = client.put("/v1/resources/b", plain).await;
-    assert!(dropped.text.contains("no longer has regional_copies"), "{}", dropped.text);
+    assert_eq!(client.put("/v1/resources/b", plain).await.body["regional_copies"], true);
 }

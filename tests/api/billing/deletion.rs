@@ -81,6 +81,6 @@ async fn a_scalar_load_needs_no_price_if_the_only_price_is_per_request() {
 
     // A dimension always needs a price. Once it has one, a scalar load needs `prices.load` too.
     client.acquire("geocode", json!({"load": {"tiles": 1}})).await.is(400);
-    client.patch("/v1/resources/geocode", json!({"prices": {"tiles": 1}})).await.is(200);
+    client.patch("/v1/resources/geocode", json!({"prices": {"tiles": 1_000}})).await.is(200);
     client.acquire("geocode", json!({})).await.is(400).assert_detail(&["prices.load"]);
 }

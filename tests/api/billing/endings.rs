@@ -176,3 +176,15 @@ async fn a_retried_acquire_names_its_expired_lease() {
     let batch = client.post_idempotent("/v1/acquire:batch", "b", json!({"items": [body]})).await;
     assert_eq!(batch.body["items"][0]["lease"], lost.id());
 }
+
+#[tokio::test]
+async fn a_lease_that_a_delete_ends_is_in_the_report_with_its_charge() {
+    let node = priced_node().await;
+    let client = &node.client;
+    client.granted("r", request(60_000)).await;
+    client.delete("/v1/resources/r").await.is(204);
+    assert_eq!(client.cap_used("money").await, 1_100);
+    let has_row = async || client.daily_usage("").await.pop();
+    let row = eventually("the row has its date", has_row).await;
+    assert_eq!(["leases", "spend", "estimated_spend"].map(|it| &row[it]), [1, 1_100, 1_100]);
+}

@@ -33,7 +33,7 @@ async fn a_key_needs_a_scope_only_for_the_budgets_that_it_changes() {
             .await
             .problem(403, "forbidden")
             .assert_detail(&[TENANT, "`resources`"]);
-        team_and_tenants.put(path, with_budget.clone()).await.is(201);
+        let version = team_and_tenants.put(path, with_budget.clone()).await.is(201).u64("version");
         team.put(path, without_budget).await.is(403);
         // These patches remove the budget, make it a shadow budget, and add one outside the scope.
         for patch in [
@@ -44,12 +44,12 @@ async fn a_key_needs_a_scope_only_for_the_budgets_that_it_changes() {
             team.patch(path, patch).await.is(403);
         }
         // `team` may keep the budget, and add others within its scope. The second patch is a retry.
-        assert_eq!(team.put(path, with_budget).await.is(200).u64("version"), 1);
+        assert_eq!(team.put(path, with_budget).await.is(200).u64("version"), version);
         for _ in 0..2 {
             let patch = json!({"budgets": ["tenant:a{lane}", TENANT, "tenant:acme"]});
             let patched =
                 team.request(Method::PATCH, path, &[("Idempotency-Key", path)], Some(patch)).await;
-            assert_eq!(patched.is(200).u64("version"), 2);
+            assert_eq!(patched.is(200).u64("version"), version + 1);
         }
         // Deleting the whole definition needs no scope for its budgets.
         team.delete(path).await.is(204);
@@ -91,4 +91,23 @@ async fn a_put_cannot_drop_a_budget_that_is_added_at_the_same_time() {
         tokio::join!(admin.put(RESOURCE, resource(&[TENANT])), team.put(RESOURCE, resource(&[])));
         assert_eq!(admin.get(RESOURCE).await.body["budgets"], json!([TENANT]));
     }
+}
+
+#[tokio::test]
+async fn a_plan_does_not_reach_beyond_the_scope_of_a_key() {
+    let node = InProcessNode::with_keys().await;
+    let (admin, team) =
+        (&node.client, node.client.scoped("resources", &["team:*", "mine:*"]).await);
+    admin.define("team", template("team:*", &[TENANT])).await;
+    admin.define("secret", template("secret:*", &[TENANT])).await;
+    admin.define("mine", json!({"match": "mine:*", "limits": cap(10, "one")})).await;
+    team.patch(RESOURCE, json!({"plan": "secret"})).await.is(422);
+
+    // The key's own template cannot take a budget from its member, or change a foreign one.
+    team.patch(RESOURCE, json!({"plan": "mine"})).await.is(200);
+    team.patch("/v1/templates/mine", json!({"budgets": null})).await.is(403);
+    team.patch("/v1/templates/mine", json!({"usage_days": 1})).await.is(200);
+    admin.patch("/v1/resources/secret:x", json!({"plan": "mine"})).await.is(200);
+    let foreign = team.patch("/v1/templates/mine", json!({"usage_days": 2})).await;
+    assert!(!foreign.is(409).text.contains("secret:x"), "{}", foreign.text);
 }

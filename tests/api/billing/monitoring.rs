@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratequeue_api::client::{Client, EventsRequest, StreamMessage};
+use ratequeue_api::client::{Client, EventMessage, EventsRequest};
 use serde_json::{Value, json};
 
 use crate::api::metrics::{sample, samples};
@@ -49,7 +49,7 @@ async fn events_have_the_budget_the_spend_and_the_dimensions() {
     let mut events =
         Client::new(&node.url(), None, timeout).unwrap().events(&EventsRequest::default());
     // Skip the `ready` message.
-    events.next_detail().await.unwrap();
+    events.next().await.unwrap();
     let lease = node.client.granted("r", chat_request("acme")).await;
     node.client.acquire("r", chat_request("acme")).await.is(429);
     node.client.waiting("r", chat_request("other")).await;
@@ -66,8 +66,8 @@ async fn events_have_the_budget_the_spend_and_the_dimensions() {
         json!({"kind": "released", "spend": 4_000, "dimensions": usage_report()["used"]}),
         json!({"kind": "rejected", "reason": "resource-not-found", "budget": "gone"}),
     ] {
-        let message = tokio::time::timeout(timeout, events.next_detail()).await.unwrap().unwrap();
-        let StreamMessage::Event(event) = message else { panic!("{message:?}") };
+        let message = tokio::time::timeout(timeout, events.next()).await.unwrap().unwrap();
+        let EventMessage::Event(event) = message else { panic!("{message:?}") };
         for field in ["kind", "reason", "budget", "spend", "dimensions"] {
             assert_eq!(json!(event)[field], expected[field], "{event:?}");
         }

@@ -33,7 +33,7 @@ async fn billed_usage_is_charged_at_the_prices_of_the_grant() {
 
     // The new price does not apply to the held lease: 200 * 2.5 + 800 * 1.25 + 100 * 10 = 2,500.
     // The second release is a retry.
-    client.patch("/v1/resources/r", json!({"prices": {"output": 1}})).await.is(200);
+    client.patch("/v1/resources/r", json!({"prices": {"output": 1_000}})).await.is(200);
     let billed = json!({"input": 200, "cache_read": 800, "output": 100});
     for _ in 0..2 {
         let released = client.release_with(&lease, json!({"billed": billed})).await;
@@ -126,7 +126,8 @@ async fn counts_spend_depends_on_both_the_name_and_the_cost_of_a_limit() {
     let node = priced_node(rate(90_000, 60_000)).await;
     let client = &node.client;
     let limit = |cost| cap(5_000, cost)["cap"].clone();
-    let limits = json!({"spend_per_hour": limit("spend"), "spend_per_call": limit("one")});
+    let mut limits = json!({"spend_per_hour": limit("spend"), "spend_per_call": limit("one")});
+    limits["spend_per_hour"]["quota"] = json!("0.005");
     client.patch("/v1/resources/money", json!({"limits": limits})).await.is(200);
     let stats = client.stats("money").await;
     for (name, is_money) in [("spend_per_hour", true), ("spend_per_call", false), ("cap", false)] {
@@ -185,4 +186,25 @@ async fn counted_window_ms_restricts_counted_units_to_limits_up_to_that_window()
     report["counted_window_ms"] = json!(60_000);
     let released = client.release_with(&lease, report).await;
     assert_eq!(released.body["refunded"], json!({"tpm": 500, "tpd": 1_400}));
+}
+
+#[tokio::test]
+async fn spend_beyond_a_cap_counts_in_full() {
+    let node = priced_node(cap(100, "one")).await;
+    let client = &node.client;
+    let report = json!({"used": {"input": 0, "output": 600_000}});
+    client.release_with(&acquire_chat(client).await, report).await.is(200);
+    assert_eq!(client.cap_used("money").await, 6_000_000);
+
+    client
+        .patch("/v1/resources/money", json!({"limits": {"cap": {"quota": 6_007_500}}}))
+        .await
+        .is(200);
+    acquire_chat(client).await;
+    let rejected = client.acquire("r", json!({"load": {"output": 1}})).await;
+    rejected.assert_budget_problem("money", 429, "limit-exceeded");
+
+    let usage = json!({"used": {"cap": 50_000_000}});
+    client.post("/v1/resources/money/usage", usage).await.is(200);
+    assert_eq!(client.cap_used("money").await, 50_000_000);
 }

@@ -15,7 +15,7 @@ fn with_limits(mut settings: Value) -> Value {
 }
 
 #[tokio::test]
-async fn settings_round_trip_and_are_omitted_at_their_defaults() {
+async fn settings_round_trip_and_are_reset_by_null() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     let settings = json!({
@@ -34,14 +34,15 @@ async fn settings_round_trip_and_are_omitted_at_their_defaults() {
         );
 
         // A patch replaces the list of budgets, but merges the prices.
-        let patch = json!({"budgets": ["c"], "prices": {"output": null, "input": 0, "one": 7}});
+        let patch = json!({"budgets": ["c"], "prices": {"output": null, "input": 0, "one": 7_000}});
         let patched = client.patch(path, patch).await.body;
         assert_eq!(patched["budgets"], json!(["c"]));
-        assert_eq!(patched["prices"], json!({"input": 0, "one": 7, "cache_read": 1_250_000}));
+        assert_eq!(patched["prices"], json!({"input": 0, "one": 7_000, "cache_read": 1_250_000}));
 
         let nulls = settings.as_object().unwrap().keys().map(|key| (key.clone(), Value::Null));
         let reset = client.patch(path, nulls.collect()).await;
-        assert_eq!(fields.map(|field| reset.is(200).body.pointer(field)), [None; 5]);
+        let defaults = fields.map(|field| reset.is(200).body.pointer(field));
+        assert_eq!(json!(defaults), json!([[], [], {}, 0, null]));
     }
 }
 
@@ -113,10 +114,10 @@ async fn a_definition_warns_about_budgets_that_cannot_work() {
     ] {
         client.patch(RESOURCE, json!({"budgets": [entry]})).await.warns(&[expected]);
         client
-            .put(RESOURCE, with_limits(json!({"shadow_budgets": [entry]})))
+            .put(RESOURCE, with_limits(json!({"budgets": [], "shadow_budgets": [entry]})))
             .await
             .warns(&[expected]);
-        client.put(RESOURCE, with_limits(json!({}))).await.warns(&["no longer charged for r"]);
+        client.put(RESOURCE, with_limits(json!({"shadow_budgets": []}))).await.warns(&[]);
     }
     // These budgets all work once `r` has prices.
     let budgets = ["tenant:{lane}", "tenant:all", "tenant:eu:{lane}", "team:{lane}"];
@@ -137,45 +138,8 @@ async fn a_change_warns_if_a_spending_cap_can_no_longer_be_a_budget() {
 
     let slots = json!({"limits": concurrency(3)});
     let warning = "tenant:acme limits spend, but cannot be a budget, because it has a concurrency";
-    client.patch("/v1/resources/tenant:acme", slots).await.warns(&[warning, "had no usage"]);
+    client.patch("/v1/resources/tenant:acme", slots).await.warns(&[warning]);
     let lanes = json!({"lanes": {"a": {"weight": 2}}});
     client.patch("/v1/templates/tenants", lanes).await.warns(&["tenants limits spend"]);
     client.patch("/v1/templates/tenants", json!({"lanes": null})).await.warns(&[]);
-}
-
-#[tokio::test]
-async fn a_put_warns_about_the_prices_and_lane_settings_that_it_drops() {
-    let node = InProcessNode::start().await;
-    let client = &node.client;
-    let limits = json!({"tpm": {"kind": "rate", "quota": 100, "window_ms": 60_000}});
-    let lane = |settings: Value| json!({"a": settings});
-    let many: Map<_, _> = (10..30).map(|n| (format!("l{n}"), json!({"weight": 2}))).collect();
-    // Each case is a field, its old value, its new value, and the warnings expected for the change.
-    let cases: [(_, _, _, &[&str]); 7] = [
-        ("lanes", lane(json!({"max": {"tpm": 9}})), json!({}), &["has lanes.a.max.tpm=9, because"]),
-        (
-            "lanes",
-            lane(json!({"weight": 2, "reserve": {"tpm": 9}})),
-            lane(json!({"weight": 2})),
-            &["has lanes.a.reserve.tpm=9, because"],
-        ),
-        ("lanes", lane(json!({"max": {"tpm": 9}})), lane(json!({"max": {"tpm": 5}})), &[]),
-        // A warning names 8 of the 20 dropped settings, `l10` to `l17`, and counts the rest.
-        ("lanes", many.into(), json!({}), &["lanes.l17.weight=2 and 12 more, because"]),
-        ("prices", json!({"input": 2}), json!({}), &["has prices.input, because"]),
-        ("prices", json!({"input": 2, "output": 3}), json!({"input": 2}), &["has prices.output,"]),
-        ("prices", json!({"input": 2}), json!({"input": 1, "output": 3}), &[]),
-    ];
-    for (field, before, after, warnings) in cases {
-        let template = json!({"match": "t:*", "limits": limits});
-        for (path, mut body) in
-            [(RESOURCE, json!({"limits": limits})), ("/v1/templates/t", template)]
-        {
-            body[field] = before.clone();
-            assert!(client.put(path, body.clone()).await.is_success());
-            body[field] = after.clone();
-            client.put(path, body.clone()).await.warns(warnings);
-            client.put(path, body).await.warns(&[]);
-        }
-    }
 }

@@ -182,7 +182,8 @@ async fn a_budget_that_is_added_charges_the_requests_that_are_waiting() {
     let cluster = with_tenants().await;
     let client = cluster.at(2);
     // The API takes prices in millionths per million requests, so this is 1.00 per request.
-    let plain = json!({"limits": concurrency(1), "prices": {"one": 1_000_000_000_000_u64}});
+    let prices = json!({"one": 1_000_000_000_000_u64});
+    let plain = json!({"placement": US, "limits": concurrency(1), "prices": prices});
     client.put("/v1/resources/queue", plain).await.is(201);
     client.granted("queue", json!({})).await;
     let waiter = client.waiting("queue", json!({"lane": "acme"})).await;
@@ -243,7 +244,7 @@ async fn every_change_of_a_budget_names_an_unreachable_region() {
         assert_success(&output);
         crate::cluster::stderr(&output).contains(&format!("Region {AP} is unreachable"))
     };
-    assert!(!warns(&cluster, "resource pause tenant:acme").await);
+    assert!(!warns(&cluster, "resource pause tenant:acme --create").await);
     cluster.node_mut(3).kill().await;
     let is_noticed = async || warns(&cluster, "resource pause tenant:acme").await.then_some(());
     eventually("the pause warns", is_noticed).await;
@@ -259,7 +260,7 @@ async fn every_change_of_a_budget_names_an_unreachable_region() {
         &format!("resource apply --dry-run {}", file.display()),
         &format!("resource apply {}", file.display()),
         "template set tenants --spend 5/month",
-        "template delete tenants",
+        "template delete tenants --discard-usage",
     ] {
         assert!(warns(&cluster, command).await, "{command}");
     }

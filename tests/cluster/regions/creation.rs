@@ -27,14 +27,15 @@ async fn one_of_many_racing_creations_wins() {
     for race in 0..RACES {
         let name = format!("/v1/resources/race-{race}");
         let racers = (0..RACERS).map(|nth| {
-            let client = cluster.at(u64::try_from(nth % 9).unwrap() + 1).clone();
-            let placement = REGIONS.into_iter().chain([GLOBAL]).nth(nth % 4).unwrap();
-            // Half of the races omit the placement, which then defaults to the receiving node's
-            // region.
-            let mut body = json!({"limits": concurrency(1)});
-            if race % 2 == 0 {
-                body["placement"] = json!(placement);
-            }
+            let node = u64::try_from(nth % 9).unwrap() + 1;
+            let client = cluster.at(node).clone();
+            // In half of the races, each racer asks for the region of its own node.
+            let placement = if race % 2 == 0 {
+                REGIONS.into_iter().chain([GLOBAL]).nth(nth % 4).unwrap()
+            } else {
+                cluster.region_of(node)
+            };
+            let body = json!({"placement": placement, "limits": concurrency(1)});
             let name = name.clone();
             async move {
                 client
@@ -185,10 +186,7 @@ async fn creations_survive_the_loss_of_the_global_leader() {
                 tokio::time::sleep(Duration::from_millis(nth * 30)).await;
                 let resource = json!({"placement": placement, "limits": concurrency(1)});
                 let name = format!("r-{id}-{nth}");
-                (
-                    name.clone(),
-                    client.put_resource(&name, &serde_json::from_value(resource).unwrap()).await,
-                )
+                (name.clone(), client.put_resource(&name, &resource).await)
             }
         });
 
@@ -232,11 +230,11 @@ async fn put_with_key(
 async fn a_retried_put_does_not_recreate_a_deleted_resource() {
     let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
-    let body = || json!({"limits": concurrency(1)});
     for (name, created_at, retried_at) in [("here", 1, 1), ("there", 1, 2), ("back", 2, 1)] {
         let path = format!("/v1/resources/{name}");
         let region = cluster.region_of(created_at).to_owned();
         let key = format!("key-{name}");
+        let body = || json!({"placement": region, "limits": concurrency(1)});
         assert_eq!(
             put_with_key(&cluster, created_at, name, &key, body()).await.is(201).str("placement"),
             region
@@ -252,7 +250,8 @@ async fn a_retried_put_does_not_recreate_a_deleted_resource() {
             cluster.at(1).get(&path).await.problem(404, "resource-not-found");
             cluster.at(2).get(&path).await.problem(404, "resource-not-found");
         }
-        put_with_key(&cluster, retried_at, name, &key, json!({"limits": concurrency(2)}))
+        let other = json!({"placement": region, "limits": concurrency(2)});
+        put_with_key(&cluster, retried_at, name, &key, other)
             .await
             .problem(422, "idempotency-conflict");
 
@@ -272,7 +271,7 @@ async fn a_retried_put_does_not_recreate_a_deleted_resource() {
             );
             assert_eq!(
                 cluster.at(node).get(&path).await.is(200).u64("version"),
-                1,
+                new.u64("version"),
                 "the retry changed the new resource"
             );
         }

@@ -16,7 +16,7 @@ use crate::machine_lock::MachineLock;
 async fn feedback_and_pauses_are_relayed_to_the_owning_region() {
     let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
-    cluster.at(1).create("far", rate(1000, 3_600_000)).await;
+    cluster.at(1).create_in("far", EU, rate(1000, 3_600_000)).await;
     let client = cluster.at(2);
     let held = client.granted("far", json!({"load": 10})).await;
     assert!(held.body["granted_ago_ms"].is_u64());
@@ -40,7 +40,7 @@ async fn a_batch_does_not_return_a_lease_that_expired_while_another_region_stall
     let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     for (node, name) in [(1, "near"), (2, "stalled"), (3, "far")] {
-        cluster.at(node).create(name, concurrency(9)).await;
+        cluster.at(node).create_in(name, cluster.region_of(node), concurrency(9)).await;
         cluster.at(1).granted(name, json!({})).await;
     }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use ratequeue_api::client::Client;
-use ratequeue_api::{AcquireRequest, ExtendRequest, ReleaseRequest, ResourceDetail};
+use ratequeue_api::ExtendRequest;
+use ratequeue_api::client::{Client, Report};
 use serde_json::json;
 
 use super::{EU, US, local_regions};
@@ -25,11 +25,10 @@ async fn no_request_moves_a_client_to_the_global_leader() {
     let client =
         Client::new(&cluster.urls([local, leader]), None, Duration::from_secs(30)).unwrap();
     let work = async || {
-        let lease =
-            client.acquire("r", &AcquireRequest::default(), &Client::new_key(), |_| ()).await;
+        let lease = client.request("r").acquire().await;
         let id = lease.unwrap().id;
         client.extend(&id, &ExtendRequest::default()).await.unwrap();
-        client.release(&id, &ReleaseRequest::default()).await.unwrap();
+        client.release_with(&id, &Report::default()).await.unwrap();
     };
     for _ in 0..2 {
         work().await;
@@ -40,7 +39,7 @@ async fn no_request_moves_a_client_to_the_global_leader() {
         work().await;
         client.stats("r").await.unwrap();
         client.leases("r", None, 1, None).await.unwrap();
-        client.patch_resource::<ResourceDetail>("r", &json!({})).await.unwrap();
+        client.patch_resource("r", &json!({})).await.unwrap();
     }
 
     // Only a node that has received acquires exports this metric.

@@ -129,7 +129,7 @@ async fn a_lost_voter_of_both_groups_is_replaced() {
     cluster.node_mut(6).kill().await;
     assert_eq!(cluster.at(2).group().await["voters"], json!([2, 3]));
     // The last voter of a region cannot be removed while the region has resources.
-    cluster.at(5).put("/v1/resources/theirs", json!({"limits": concurrency(1)})).await.is(201);
+    cluster.at(5).create_in("theirs", AP, concurrency(1)).await;
     assert_failure(
         &cluster.cli(&["remove-node", "--id", "5"]).await,
         1,
@@ -142,7 +142,7 @@ async fn a_lost_voter_of_both_groups_is_replaced() {
     // A name is not reserved for a region that cannot create the resource.
     let definition = json!({"placement": AP, "limits": concurrency(1)});
     cluster.at(4).put("/v1/resources/free", definition).await.problem(503, "no-quorum");
-    cluster.at(4).put("/v1/resources/free", json!({"limits": concurrency(1)})).await.is(201);
+    cluster.at(4).create_in("free", US, concurrency(1)).await;
     cluster.configure_node_in(AP, 7).start().await;
     assert_failure(
         &cluster.cli(&["add-node", "--id", "7"]).await,
@@ -194,7 +194,7 @@ async fn assert_region_is_reusable_once_names_are_free(cluster: &mut Cluster, to
         1,
         &["region ap-south-1 was removed", "a new name"],
     );
-    cluster.at(1).put("/v1/resources/a", json!({"limits": concurrency(1)})).await.is(201);
+    cluster.at(1).create_in("a", EU, concurrency(1)).await;
     let next = cluster.at(2).granted("a", json!({})).await.u64("fencing_token");
 
     assert!(next > token, "fencing token {next} must exceed {token}");
@@ -303,7 +303,7 @@ async fn a_returning_region_applies_a_removal_that_it_missed() {
     .await;
     cluster.node_mut(4).kill().await;
     assert_eq!(cluster.at(3).lease(&lease).await.is(200).str("state"), "held");
-    cluster.at(2).put("/v1/resources/goes-on", json!({"limits": concurrency(1)})).await.is(201);
+    cluster.at(2).create_in("goes-on", US, concurrency(1)).await;
 }
 
 #[tokio::test]
@@ -358,16 +358,16 @@ async fn slow_fencing_tokens_keep_rising_after_a_second_region_is_lost() {
         wait_until_unreachable(cluster, 3, &region).await;
         assert_success(&cluster.cli(&["remove-node", "--shrink", "--id", &text]).await);
     };
-    cluster.at(1).create("y", concurrency(9)).await;
-    cluster.at(2).create("x", concurrency(9)).await;
+    cluster.at(1).create_in("y", "a", concurrency(9)).await;
+    cluster.at(2).create_in("x", "b", concurrency(9)).await;
 
     // Recreating `y` in region b raises that region's fencing token counter, which `x` also uses.
     lose(&mut cluster, 1).await;
-    cluster.at(2).create("y", concurrency(9)).await;
+    cluster.at(2).create_in("y", "b", concurrency(9)).await;
     let before = cluster.at(2).granted("x", json!({})).await.u64("fencing_token");
 
     lose(&mut cluster, 2).await;
-    cluster.at(3).create("x", concurrency(9)).await;
+    cluster.at(3).create_in("x", "c", concurrency(9)).await;
     let after = cluster.at(3).granted("x", json!({})).await.u64("fencing_token");
     assert!(after > before, "fencing token {after} must exceed {before}");
 }

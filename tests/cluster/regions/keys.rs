@@ -17,7 +17,7 @@ async fn timed_a_revoked_key_acquires_only_the_resources_of_a_partitioned_region
     let key = cluster.start_with_keys().await;
     let admin = |id| cluster.at(id).with_key(&key);
     for region in REGIONS {
-        admin(cluster.ids_in(region)[0]).create(region, concurrency(1_000)).await;
+        admin(cluster.ids_in(region)[0]).create_in(region, region, concurrency(1_000)).await;
     }
     let scopes = json!([{"action": "acquire"}]);
     let created = admin(1).post("/v1/keys", json!({"name": "worker", "scopes": scopes})).await;

@@ -41,7 +41,7 @@ async fn timed_the_cluster_survives_the_loss_of_a_region() {
     let (mut locals, mut global) = (Vec::new(), None);
     for region in &surviving {
         let (ids, urls) = (cluster.ids_in(region), cluster.urls(cluster.ids_in(region)));
-        cluster.at(ids[0]).create(region, LIMITS.json()).await;
+        cluster.at(ids[0]).create_in(region, region, LIMITS.json()).await;
         locals.push(Load::start(&urls, region, WORKERS));
         match &mut global {
             None => global = Some(Load::start(&urls, "everybodys", WORKERS)),
@@ -62,7 +62,7 @@ async fn timed_the_cluster_survives_the_loss_of_a_region() {
     }
     let node = cluster.ids_in(surviving[0])[1];
     assert_eq!(cluster.at(node).lease(&kept).await.is(200).str("state"), "held");
-    cluster.at(node).put("/v1/resources/new", json!({"limits": concurrency(1)})).await.is(201);
+    cluster.at(node).create_in("new", surviving[0], concurrency(1)).await;
     for id in cluster.ids_in(&lost) {
         cluster.node_mut(id).start().await;
     }

@@ -5,12 +5,14 @@
 mod closing;
 mod copies;
 mod creation;
+mod definitions;
 mod delivery;
 mod fast_client;
 mod grow;
 mod keys;
 mod leader;
 mod loss;
+mod money;
 mod partition;
 mod placement;
 mod restore;

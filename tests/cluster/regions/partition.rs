@@ -39,7 +39,7 @@ async fn local_loads(cluster: &Cluster) -> Vec<Load> {
     let mut loads = Vec::new();
     for region in REGIONS {
         let ids = cluster.ids_in(region);
-        cluster.at(ids[0]).create(region, LOCAL_LIMITS.json()).await;
+        cluster.at(ids[0]).create_in(region, region, LOCAL_LIMITS.json()).await;
         loads.push(Load::start(&cluster.urls(ids), region, LOCAL_WORKERS));
     }
     loads
@@ -84,10 +84,8 @@ async fn assert_isolated(cluster: &Cluster, region: &str) {
         latencies
             .push(assert_no_quorum(node.acquire("everybodys", json!({"ttl_ms": 1_000}))).await);
         latencies.push(assert_no_quorum(node.acquire(other, json!({"ttl_ms": 1_000}))).await);
-        latencies.push(
-            assert_no_quorum(node.put("/v1/resources/new", json!({"limits": concurrency(1)})))
-                .await,
-        );
+        let new = json!({"placement": region, "limits": concurrency(1)});
+        latencies.push(assert_no_quorum(node.put("/v1/resources/new", new)).await);
         latencies.push(assert_no_quorum(node.acquire("never-there", json!({}))).await);
         node.get("/readyz").await.is(200);
         let view = node.get("/v1/cluster").await.is(200).body.clone();
@@ -206,11 +204,8 @@ async fn timed_global_resources_stay_available_on_the_majority_side() {
     tokio::time::sleep(DETECTION_TIME.saturating_sub(cut.elapsed())).await;
     assert_isolated(&cluster, &lost).await;
     for node in ENTRY_NODES.into_iter().filter(|node| cluster.region_of(*node) != lost) {
-        cluster
-            .at(node)
-            .put(&format!("/v1/resources/new-{node}"), json!({"limits": concurrency(1)}))
-            .await
-            .is(201);
+        let new = json!({"placement": cluster.region_of(node), "limits": concurrency(1)});
+        cluster.at(node).put(&format!("/v1/resources/new-{node}"), new).await.is(201);
     }
     majority_load.wait_for_grants(20).await;
     let healed = Instant::now();

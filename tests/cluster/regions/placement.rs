@@ -237,10 +237,9 @@ async fn a_name_has_one_placement_and_conflicts_report_it() {
         .problem(422, "invalid-resource")
         .assert_detail(&["ap-south-1, eu-west-1, us-east-1, global"]);
 
-    // Without a placement, a PUT creates the resource in the receiving node's region, or replaces
-    // it in the region that owns it.
+    // Without a placement, a PUT replaces the resource in the region that owns it.
     let limits = |quota: u64| json!({"limits": concurrency(quota)});
-    assert_eq!(cluster.at(5).put("/v1/resources/r", limits(1)).await.is(201).str("placement"), US);
+    cluster.at(5).create_in("r", US, concurrency(1)).await;
     for node in ENTRY_NODES {
         let replaced = cluster.at(node).put("/v1/resources/r", limits(2)).await;
         assert_eq!(replaced.is(200).str("placement"), US);

@@ -149,18 +149,22 @@ async fn a_region_returns_from_an_old_backup() {
     cluster.node_mut(1).start().await;
     assert_failure(&cluster.cli(&add).await, 1, &["old nodes [1]", "still respond"]);
     cluster.node_mut(1).kill().await;
-    let result = assert_success(&cluster.cli(&add).await);
-    let dropped = "recreated elsewhere: template changed, template taken, deleted, moved\n";
-    assert!(result.contains(dropped), "{result}");
+    let conflict = format!("taken:new in {US}");
+    assert_failure(&cluster.cli(&add).await, 1, &[&conflict, "--drop-template taken"]);
+    let result =
+        assert_success(&cluster.cli(&[&add[..], &["--drop-template", "taken"]].concat()).await);
+    assert!(result.contains("recreated elsewhere: template taken, deleted, moved\n"), "{result}");
+    assert!(result.contains("after the backup: template changed, template freed\n"), "{result}");
     assert!(result.contains("newer than the backup: newer\n"), "{result}");
 
     let restored = cluster.at(NEW).clone();
     for name in ["moved", "freed:old"] {
         restored.acquire(name, json!({"wait_ms": 0})).await.is(429);
     }
-    for name in ["deleted", "newer", "old:a", "taken:a"] {
+    for name in ["deleted", "newer", "new:a", "taken:a"] {
         restored.acquire(name, json!({})).await.is(404);
     }
+    restored.granted("old:a", json!({})).await;
     create(&cluster, "resources/newer", EU, None).await;
     restored.acquire("paused", json!({"wait_ms": 0})).await.is(429);
     assert_eq!(restored.lease(&held).await.is(200).str("state"), "held");
@@ -173,6 +177,58 @@ async fn a_region_returns_from_an_old_backup() {
 
     assert_old_nodes_exit(&mut cluster).await;
     cluster.assert_converged_in(GLOBAL, &[BYSTANDER, 5, NEW]).await;
+}
+
+#[tokio::test]
+async fn a_restore_stops_rather_than_drop_a_template_and_lists_those_that_return() {
+    let _machine = MachineLock::shared();
+    let mut cluster = local_regions(&[(US, 2), (EU, 1), (AP, 1)]).await;
+    let (client, names) =
+        (cluster.at(BYSTANDER).clone(), ["deleted", "kept", "renamed", "tenants"]);
+    for name in names {
+        create(&cluster, &format!("templates/{name}"), EU, Some(&format!("{name}:*"))).await;
+    }
+    create(&cluster, "templates/plan", EU, None).await;
+    for name in ["kept:a", "tenants:a"] {
+        client.granted(name, json!({"ttl_ms": 600_000})).await;
+    }
+    let backup = back_up(&cluster).await;
+    for name in ["deleted", "plan", "renamed"] {
+        client.delete(&format!("/v1/templates/{name}")).await.is(204);
+    }
+    create(&cluster, "templates/newer", EU, Some("renamed:*")).await;
+
+    cluster.node_mut(3).kill().await;
+    cluster.configure_node_in(EU, NEW);
+    assert_success(&prepare(&cluster, &backup).await);
+    cluster.node_mut(NEW).start().await;
+    assert_success(&cluster.cli(&["remove-node", "--id", "3", "--shrink"]).await);
+    let newcomers = ["resources/tenants:b", "resources/tenants:c"];
+    for path in newcomers {
+        create(&cluster, path, US, None).await;
+    }
+
+    // Giving up another template does not help.
+    let add = ["add-node", "--id", "6"];
+    let stopped = cluster.cli(&[&add[..], &["--drop-template", "kept"]].concat()).await;
+    assert_failure(&stopped, 1, &["template tenants", "tenants:b in", "tenants:c in"]);
+    cluster.at(NEW).acquire("kept:a", json!({})).await.is(503);
+    for path in newcomers {
+        client.delete(&format!("/v1/{path}")).await.is(204);
+    }
+
+    let result = assert_success(&cluster.cli(&add).await);
+    let returned =
+        "after the backup: template deleted, template plan, template renamed, template tenants\n";
+    assert!(result.contains(returned) && !result.contains("recreated elsewhere"), "{result}");
+    assert!(result.contains("newer than the backup: template newer\n"), "{result}");
+    for name in ["kept:a", "tenants:a"] {
+        client.acquire(name, json!({"wait_ms": 0})).await.is(429);
+    }
+    client.get("/v1/templates/plan").await.is(200);
+    for name in ["deleted:a", "renamed:a"] {
+        cluster.at(NEW).granted(name, json!({})).await;
+    }
 }
 
 #[tokio::test]
@@ -206,7 +262,7 @@ async fn a_cluster_of_two_regions_needs_the_whole_restore() {
 async fn the_only_node_of_a_region_can_be_replaced() {
     let _machine = MachineLock::shared();
     let mut cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
-    cluster.at(1).create("kept", concurrency(1)).await;
+    cluster.at(1).define("kept", json!({"placement": EU, "limits": concurrency(1)})).await;
     let lease = cluster.at(1).granted("kept", json!({"ttl_ms": 600_000})).await.id();
     cluster.configure_node_in(EU, NEW).start().await;
     assert_success(&cluster.cli(&["replace-node", "--id", "1", "--with", "6"]).await);

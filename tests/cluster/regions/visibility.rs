@@ -6,7 +6,7 @@ use std::process::Output;
 use serde_json::json;
 
 use super::{AP, EU, US, local_regions};
-use crate::cluster::{Cluster, GLOBAL, assert_success, stderr, stdout};
+use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success, stderr, stdout};
 use crate::harness::{eventually, rate, run};
 use crate::machine_lock::MachineLock;
 
@@ -22,28 +22,32 @@ async fn apply(cluster: &Cluster, node: u64, yaml: &str, flags: &[&str]) -> Outp
 }
 
 #[tokio::test]
-async fn the_commands_print_the_placement_that_they_chose() {
+async fn the_commands_require_a_placement_and_print_an_inherited_one() {
     let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
-    let (in_eu, in_us) = (format!("placement: \"{EU}\""), format!("placement: \"{US}\""));
+    let (in_eu, required) = (format!("placement: \"{EU}\""), ["placement is required", EU, US]);
     let template = ["template", "create", "ai", "--match", "ai/*", "--rate", "9/1m"];
-    assert!(assert_success(&run_at(&cluster, 1, &template).await).contains(&in_eu));
+    assert_failure(&run_at(&cluster, 1, &template).await, 1, &required);
+    let placed = run_at(&cluster, 1, &[&template[..], &["--placement", EU]].concat()).await;
+    assert!(assert_success(&placed).contains(&in_eu));
+    let create =
+        async |name| run_at(&cluster, 2, &["resource", "create", name, "--rate", "9/1m"]).await;
+    assert_failure(&create("own").await, 1, &required);
     // An override has the placement of its template.
-    for (name, placement) in [("own", &in_us), ("ai/large", &in_eu)] {
-        let created = run_at(&cluster, 2, &["resource", "create", name, "--rate", "9/1m"]).await;
-        assert!(assert_success(&created).contains(placement), "{created:?}");
-    }
+    assert!(assert_success(&create("ai/large").await).contains(&in_eu));
 
     let file = "resources:\n  partner: {rate: 600/1m}\n";
+    let confirmed = format!("resources:\n  partner: {{rate: 600/1m, placement: {EU}}}\n");
     for flags in [&["--dry-run"][..], &[]] {
-        assert!(assert_success(&apply(&cluster, 1, file, flags).await).contains(&in_eu));
+        assert_failure(&apply(&cluster, 1, file, flags).await, 1, &required);
+        assert!(assert_success(&apply(&cluster, 1, &confirmed, flags).await).contains(&in_eu));
     }
+    // A resource that exists needs no placement.
     assert_eq!(stderr(&apply(&cluster, 1, file, &[]).await), "");
     // The same file warns in another region, unless it states the placement.
     let elsewhere = apply(&cluster, 2, file, &[]).await;
     assert_success(&elsewhere);
     assert!(stderr(&elsewhere).contains(&format!("partner lives in region {EU}")), "{elsewhere:?}");
-    let confirmed = format!("resources:\n  partner: {{rate: 600/1m, placement: {EU}}}\n");
     assert_eq!(stderr(&apply(&cluster, 2, &confirmed, &[]).await), "");
 }
 
@@ -74,9 +78,10 @@ async fn apply_continues_past_a_lost_region() {
 async fn doctor_finds_a_resource_that_is_mostly_used_from_another_region() {
     let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
-    let template = ["template", "create", "ai", "--match", "ai/*", "--rate", "900/1m"];
+    let template =
+        ["template", "create", "ai", "--match", "ai/*", "--rate", "900/1m", "--placement", EU];
     assert_success(&run_at(&cluster, 1, &template).await);
-    cluster.at(1).create("mostly-local", rate(900, 60_000)).await;
+    cluster.at(1).create_in("mostly-local", EU, rate(900, 60_000)).await;
     // Both the template and `mostly-local` are placed in the EU. US clients get all grants of the
     // template, but only half of those of `mostly-local`.
     for n in 0..12 {

@@ -22,7 +22,7 @@ async fn kinds(events: &mut EventReader, count: usize) -> Vec<EventKind> {
     while kinds.len() < count {
         let EventMessage::Event(event) = next(events).await else { continue };
         assert_eq!((event.group.as_str(), event.resource.as_deref()), (EU, Some("far")));
-        kinds.push(event.kind);
+        kinds.push(event.kind.parse().unwrap());
     }
     kinds
 }

@@ -89,8 +89,10 @@ async fn with_regional_caps(tenants: u64) -> Cluster {
     }
     let client = cluster.at(1);
     let model = "--calendar 1000M/day --price load=1";
-    cli(client, "template create tenants --match tenant:* --spend 10/month").await;
-    cli(client, &format!("resource create eu {model} --budget tenant:{{lane}}")).await;
+    let in_eu = format!("--placement {EU}");
+    cli(client, &format!("template create tenants --match tenant:* --spend 10/month {in_eu}"))
+        .await;
+    cli(client, &format!("resource create eu {model} --budget tenant:{{lane}} {in_eu}")).await;
     cli(client, &format!("resource create us {model} --budget cap:{{lane}} --placement {US}"))
         .await;
     let prepare = async |tenant| {
@@ -102,7 +104,7 @@ async fn with_regional_caps(tenants: u64) -> Cluster {
                 client.put(&path, json!({"limits": {"spend_per_month": limit}})).await.is_success()
             );
         }
-        let used = json!({"used": {"spend_per_month": initial_spend(tenant)}});
+        let used = json!({"used": {"spend_per_month": ratequeue_input::money::show(initial_spend(tenant))}});
         client.post(&format!("{path}/usage"), used).await.is(200);
     };
     stream::iter(0..tenants).for_each_concurrent(32, prepare).await;
@@ -124,10 +126,11 @@ async fn move_caps(tenants: u64) {
         traffic.await_requests().await;
         cli(client, "resource set eu budgets=cap:{lane} shadow_budgets=null").await;
         traffic.uses_both_regions.store(true, Ordering::Relaxed);
-        cli(client, "template delete tenants").await;
         let overrides =
             (0..tenants).filter(|it| has_override(*it)).map(|it| format!(" tenant:{it}"));
-        cli(client, &format!("resource delete{}", overrides.collect::<String>())).await;
+        let overrides: String = overrides.collect();
+        cli(client, &format!("resource delete --override-only{overrides}")).await;
+        cli(client, "template delete tenants --discard-usage").await;
         traffic.await_requests().await;
         traffic.is_over.store(true, Ordering::Relaxed);
         (began, ended)

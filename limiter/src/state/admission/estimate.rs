@@ -73,7 +73,7 @@ impl State {
             !fits(limit) || !self.limit_fit(resource, limit, request, now).is_by(now)
         });
         let lane = self.lane_in(resource, request);
-        let parts = lane.map(|lane| resource.parts(lane, now)).unwrap_or_default();
+        let parts = lane.map(|lane| resource.parts(lane, now, self.level())).unwrap_or_default();
         let name = |limit: Limit<'_>, _| (!fits(&limit)).then(|| limit.name.clone());
         let ceilings = resource.map_parts(&parts, true, name).flatten();
         (limits.map(|limit| limit.name.clone()).collect(), ceilings.collect())
@@ -150,7 +150,8 @@ impl State {
         let mut estimate_ms =
             resource.limits().map(|limit| fits_ms(limit, ahead)).fold(1, u64::max);
         if let Some(lane) = self.lane_in(resource, request) {
-            let (parts, own) = (resource.parts(lane, now), lane.queue.before(priority, seq));
+            let (parts, own) =
+                (resource.parts(lane, now, self.level()), lane.queue.before(priority, seq));
             let in_ms = |fit: Fit| fit.time().map(|at| at.in_ms(now).max(1));
             let shared_ms = in_ms(self.shared_fit(resource, request, now));
             let shared_ms = shared_ms.or_else(|| self.reset_ms(resource, request, now));

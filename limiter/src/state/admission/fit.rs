@@ -6,6 +6,7 @@ use crate::limit::part::{self, Reserve};
 use crate::limit::withheld::Withheld;
 use crate::limit::{Fit, Limit};
 use crate::model::ids::LeaseSeq;
+use crate::model::level::Level;
 use crate::model::load::Load;
 use crate::model::name::LaneName;
 use crate::model::outcome::Refusal;
@@ -16,6 +17,16 @@ use crate::state::lanes::{LANE_RULES, Lane};
 use crate::state::resource::{Resource, ResourceRef};
 
 impl Resource {
+    /// Returns the refusal for a new or waiting request that no wait can help.
+    pub(crate) fn never_admits(
+        &self,
+        lane: &LaneName,
+        load: &Load,
+        level: Level,
+    ) -> Option<Refusal> {
+        self.impossible_in(lane, load).or_else(|| self.spec.uncounted(load, level))
+    }
+
     /// Returns the refusal for a load that its lane can never be granted.
     pub(crate) fn impossible_in(&self, lane: &LaneName, load: &Load) -> Option<Refusal> {
         let refusal = self.impossible(load);
@@ -148,7 +159,7 @@ impl State {
         request: Request<'_>,
         from: LogTime,
     ) -> Fit {
-        let (load, parts) = (request.load, resource.parts(lane, from));
+        let (load, parts) = (request.load, resource.parts(lane, from, self.level()));
         let own = resource.own_reserve_fit(&parts, load);
         if own == Fit::OnRelease {
             return own;
@@ -174,8 +185,9 @@ impl State {
         let request = lease.request_with(seq, load);
         let limits = rates.map(|limit| self.limit_fit(resource, &limit, request, from));
         let lane = self.lane(resource.id, lease.lane());
-        let ceilings =
-            lane.map(|lane| resource.ceiling_fit(&resource.parts(lane, from), load, true));
+        let ceilings = lane.map(|lane| {
+            resource.ceiling_fit(&resource.parts(lane, from, self.level()), load, true)
+        });
         limits.chain(ceilings).fold(resource.pause_fit(), Ord::max).time()
     }
 }

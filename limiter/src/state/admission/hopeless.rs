@@ -50,7 +50,8 @@ impl State {
             }
         });
         let lane = self.lane(resource.id, request.lane);
-        let parts = lane.map(|lane| resource.parts(lane, self.now())).unwrap_or_default();
+        let parts =
+            lane.map(|lane| resource.parts(lane, self.now(), self.level())).unwrap_or_default();
         let ceilings = resource.map_parts(&parts, true, |ceiling, _| {
             may_fit(&ceiling, held(Some(request.lane.clone()), &ceiling))
         });

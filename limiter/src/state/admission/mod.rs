@@ -27,6 +27,7 @@ pub(crate) mod fit;
 pub(crate) mod hopeless;
 pub(crate) mod terms;
 pub(crate) mod turn;
+mod uncounted;
 
 use crate::model::ids::LeaseSeq;
 use crate::model::load::Load;

@@ -23,7 +23,7 @@ impl ResourceSpec {
                 load @ (Load::Map(_) | Load::Scalar(_)) => load.clone(),
             },
             ttl_ms: self.lease.ttl_ms(acquire.ttl_ms.map(TtlMs::get)),
-            wait_ms: acquire.wait_ms.get().min(self.queue.max_wait_ms),
+            wait_ms: self.wait_ms(acquire.wait_ms.get()),
         }
     }
 

@@ -73,7 +73,9 @@ impl State {
             || Self::turn_of(&resource, lane, request).1 || self.may_overtake(resource, request);
         lane.queue.head().is_none_or(|(first, _)| request.priority < first)
             && lane.deferred.is_empty()
-            && resource.ceiling_fit(&resource.parts(lane, now), request.load, false).is_by(now)
+            && resource
+                .ceiling_fit(&resource.parts(lane, now, self.level()), request.load, false)
+                .is_by(now)
             && (self.reserved_fit(resource, lane, request, now).is_by(now)
                 || (is_next() && self.fits(resource, request, now)))
     }

@@ -9,15 +9,17 @@
 //! corrected. Log time tells them apart, because it never runs fast. If December has two days left
 //! when the leader reports next June, the calendar resets, but retains that [`Jump`]. It returns to
 //! December for a clock that has at most those two days left, and ignores any earlier clock.
+//! December's usage then counts again, together with that of the false June: see [`returns`].
 //!
 //! # Invariants
 //!
-//! - Returning from a jump resets nothing, and neither does entering the same period again.
+//! - Returning from a jump resets nothing, and neither does jumping to the same period again.
 //! - A generation is never reused, so a charge is refunded only in the period that it was made in.
-//! - A calendar exists while a limit uses it.
+//! - A calendar exists while a limit uses it. That of usage rows then stays.
 //! - A resource with waiters or lanes notices a reset without being used.
 
 pub(crate) mod periods;
+mod returns;
 
 use std::collections::BTreeMap;
 
@@ -26,9 +28,10 @@ use serde::{Deserialize, Serialize};
 use crate::caps;
 use crate::model::calendar::{BeginPeriod, Calendar};
 use crate::model::ids::ResourceId;
-use crate::model::level::{LEVEL_MONTHS, Level};
+use crate::model::level::{LEVEL_EDITS, LEVEL_MONTHS, Level};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
+use crate::state::calendar::returns::Returns;
 
 /// The current periods, by calendar.
 pub(crate) type Periods = BTreeMap<Calendar, CurrentPeriod>;
@@ -62,10 +65,13 @@ pub struct CurrentPeriod {
     pub(crate) jump: Option<Jump>,
     /// After a return from a jump: the number for which this generation began.
     pub(crate) reset_for: Option<i64>,
+    /// The usage of earlier generations that counts, or may count again.
+    pub(crate) returns: Returns,
 }
 stored!(CurrentPeriod: [number] generation [ends_at, began, users] {
     1: jump since LEVEL_MONTHS,
     2: reset_for since LEVEL_MONTHS,
+    3: returns since LEVEL_EDITS,
 });
 
 /// A period that ended early by log time: after an outage, or because the clock was ahead.
@@ -117,17 +123,25 @@ impl CurrentPeriod {
         self.began = now;
         // The first number only names the period that is being counted already.
         let Some(number) = self.number.replace(report.number) else { return false };
-        if report.number < number && !is_overdue {
-            self.reset_for.get_or_insert(number);
-            return false;
-        }
-
-        let is_on_time = self.ends_at <= now.after_ms(caps::CLOCK_SKEW_MS)
+        let is_return = report.number < number && !is_overdue;
+        let is_on_time = !is_return
+            && self.ends_at <= now.after_ms(caps::CLOCK_SKEW_MS)
             && are_adjacent(&report.calendar, number, report.number);
-        self.jump.take_if(|jump| jump.at.after_ms(caps::CLOCK_JUMP_KEPT_MS) <= now);
-        if level.undoes_clock_jumps() && report.number > number && !is_on_time {
-            self.jump.get_or_insert(Jump { at: now, number, ends_at: self.ends_at });
+
+        let is_reset = if is_return {
+            self.reset_for.get_or_insert(number);
+            false
+        } else {
+            self.jump.take_if(|jump| jump.at.after_ms(caps::CLOCK_JUMP_KEPT_MS) <= now);
+            if level.undoes_clock_jumps() && report.number > number && !is_on_time {
+                self.jump.get_or_insert(Jump { at: now, number, ends_at: self.ends_at });
+            }
+            // If the return has undone the early reset, the period still needs one when it begins.
+            self.reset_for.take() != Some(report.number) || (is_on_time && level.restores_periods())
+        };
+        if level.restores_periods() {
+            self.leave(number, report.number, is_on_time, is_reset, now);
         }
-        self.reset_for.take() != Some(report.number)
+        is_reset
     }
 }

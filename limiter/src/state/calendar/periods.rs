@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::caps;
 use crate::limit::Counter;
+use crate::limit::fixed::Period;
 use crate::model::calendar::Calendar;
 use crate::model::level::Level;
 use crate::model::spec::{InvalidResource, ResourceSpec};
-use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::calendar::{Calendars, CurrentPeriod, Periods};
 use crate::state::check::{Broken, ensure};
@@ -19,27 +19,23 @@ const PERIODS_SCANNED_MAX: usize = 8;
 
 impl ResourceRecord {
     /// The periods that the fixed windows should be in but are not, by the index of their limit.
-    pub(crate) fn missed_periods(&self, periods: &Periods) -> Vec<(usize, (u64, LogTime))> {
+    pub(crate) fn missed_periods(&self, periods: &Periods) -> Vec<(usize, Period)> {
         // A generation belongs to one calendar, so the usual case needs no comparison of time zones.
-        let is_current = |counted| {
-            periods
-                .values()
-                .take(PERIODS_SCANNED_MAX)
-                .any(|it| (it.generation, it.ends_at) == counted)
-        };
-        if self.counters.iter().filter_map(Counter::period).all(is_current) || self.copy().is_some()
+        let is_current =
+            |fixed| periods.values().take(PERIODS_SCANNED_MAX).any(|it| it.is_counted_by(fixed));
+        if self.counters.iter().filter_map(Counter::fixed).all(is_current) || self.copy().is_some()
         {
             return Vec::new();
         }
         let missed = self.limits().enumerate().filter_map(|(nth, limit)| {
-            let counted = limit.counter.period()?;
+            let counted = limit.counter.fixed()?;
             let current = periods.get(&limit.spec.calendar()?)?;
-            Some((nth, (current.generation, current.ends_at))).filter(|(_, now)| *now != counted)
+            (!current.is_counted_by(counted)).then(|| (nth, current.for_windows()))
         });
         missed.collect()
     }
 
-    pub(crate) fn enter_periods(&mut self, missed: &[(usize, (u64, LogTime))]) {
+    pub(crate) fn enter_periods(&mut self, missed: &[(usize, Period)]) {
         for (nth, period) in missed {
             if let Some(counter) = self.counters.get_mut(*nth) {
                 counter.enter_period(*period);
@@ -53,6 +49,12 @@ fn calendars_used(spec: &ResourceSpec, level: Level) -> impl Iterator<Item = Cal
     spec.calendars().chain(spec.keeps_only_months(level).then_some(Calendar::UTC_DAYS))
 }
 
+/// Returns true for the calendar of usage rows. It has to date the leases of a deleted resource, which
+/// may be dropped many entries later.
+fn outlives_users(calendar: &Calendar, level: Level) -> bool {
+    level.counts_dropped_leases() && *calendar == Calendar::UTC_DAYS
+}
+
 static NO_PERIODS: Periods = BTreeMap::new();
 
 impl State {
@@ -62,7 +64,7 @@ impl State {
         self.records.calendars.as_ref().map_or(&NO_PERIODS, |calendars| &calendars.periods)
     }
 
-    /// A number that changes whenever a calendar is added or reset.
+    /// A number that changes whenever a calendar is added or reset, or gets usage back.
     #[must_use]
     pub fn last_generation(&self) -> u64 {
         self.records.calendars.as_ref().map_or(0, |calendars| calendars.generations)
@@ -108,9 +110,12 @@ impl State {
 
     pub(crate) fn remove_calendars(&mut self, spec: &ResourceSpec) {
         for calendar in calendars_used(spec, self.level()) {
+            let stays = outlives_users(&calendar, self.level());
             let periods = &mut self.edit_calendars().periods;
             match periods.get_mut(&calendar) {
-                Some(period) if period.users > 1 => period.users -= 1,
+                Some(period) if period.users > 1 || stays => {
+                    period.users = period.users.saturating_sub(1);
+                }
                 Some(_) | None => _ = periods.remove(&calendar),
             }
         }
@@ -125,7 +130,14 @@ impl State {
                     .for_each(|calendar| *users.entry(calendar).or_default() += 1);
             }
         }
-        let counted = self.periods().iter().map(|(calendar, period)| (calendar, &period.users));
+        let is_due = |(calendar, period): &(&Calendar, &CurrentPeriod)| {
+            period.users > 0 || !outlives_users(calendar, self.level())
+        };
+        let counted = self
+            .periods()
+            .iter()
+            .filter(is_due)
+            .map(|(calendar, period)| (calendar, &period.users));
         ensure(counted.eq(&users), || "the calendars do not match the limits".to_owned())
     }
 }

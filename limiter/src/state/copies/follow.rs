@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
+use crate::caps;
 use crate::limit::{Counter, HeldCost, Usage};
 use crate::model::copies::{Amount, BudgetReport, BudgetView, LimitView};
+use crate::model::level::Level;
+use crate::model::renames::old_name;
 use crate::model::spec::{LimitSpec, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::copies::{BudgetCopy, Tally};
@@ -26,10 +29,10 @@ impl ResourceRecord {
     }
 
     /// Loads a view into a copy. Returns true if that can affect a decision or a report.
-    pub(crate) fn follow(&mut self, view: &BudgetView, now: LogTime) -> bool {
+    pub(crate) fn follow(&mut self, view: &BudgetView, now: LogTime, level: Level) -> bool {
         let Some(copy) = self.copy_mut() else { return false };
         let is_current = view.index >= copy.index;
-        let mut has_changed = is_current && self.follow_terms(view, now);
+        let mut has_changed = is_current && self.follow_terms(view, now, level);
 
         let own = self.spec.clone();
         let Some((counters, copy)) = self.split_copy() else { return has_changed };
@@ -43,17 +46,19 @@ impl ResourceRecord {
                 && (is_current || limit.is_predicted)
             {
                 let ends_at = now.after_us(limit.ends_at.since_us(view.at));
-                has_changed |= tally.follow(counter, limit, ends_at);
+                let is_early = |(_, end)| end > now.after_ms(caps::CLOCK_SKEW_MS);
+                let may_return = level.restores_periods() && counter.period().is_some_and(is_early);
+                has_changed |= tally.follow(counter, limit, ends_at, may_return);
             }
         }
         has_changed
     }
 
     /// Takes the spec and the pause of a view. Returns true if they differ.
-    fn follow_terms(&mut self, view: &BudgetView, now: LogTime) -> bool {
+    fn follow_terms(&mut self, view: &BudgetView, now: LogTime, level: Level) -> bool {
         let new_spec = view.spec.as_ref().filter(|spec| **spec != self.spec);
         if let Some(spec) = new_spec {
-            self.respec_copy(spec, now);
+            self.respec_copy(spec, now, level);
         }
         let Some(copy) = self.copy_mut() else { return false };
         let before = (copy.is_gone, copy.paused_until);
@@ -75,13 +80,16 @@ impl ResourceRecord {
     }
 
     /// Keeps the limits that count the same thing as before, and starts the others anew.
-    fn respec_copy(&mut self, spec: &Arc<ResourceSpec>, now: LogTime) {
+    fn respec_copy(&mut self, spec: &Arc<ResourceSpec>, now: LogTime, level: Level) {
+        let renamed = self.spec.renamed_at(spec, level);
         let tallies = self.copy().into_iter().flat_map(|copy| &copy.tallies);
         let before: Vec<_> = self.limits().zip(tallies).collect();
         let mut made = self.limits_made;
         let limits = spec.limits.iter().map(|(name, limit)| {
-            let kept =
-                before.iter().find(|(old, _)| old.name == name && counts_alike(old.spec, limit));
+            let name = old_name(&renamed, name);
+            let kept = before
+                .iter()
+                .find(|(old, _)| Some(old.name) == name && counts_alike(old.spec, limit));
             kept.map(|(old, tally)| (old.counter.clone(), **tally)).unwrap_or_else(|| {
                 made += 1;
                 (Counter::new(made, limit, now, |_| HeldCost(0)), Tally::default())
@@ -148,14 +156,26 @@ impl Tally {
         i128::from(fixed.used) - i128::from(self.reported)
     }
 
-    /// Takes the period and the usage of a view. Returns true if either differs.
-    fn follow(&mut self, counter: &mut Counter, view: &LimitView, ends_at: LogTime) -> bool {
+    /// Takes the period and the usage of a view. Returns true if either differs. `may_return` is true
+    /// if the present period has time left, so that a later one may come from a wrong clock.
+    fn follow(
+        &mut self,
+        counter: &mut Counter,
+        view: &LimitView,
+        ends_at: LogTime,
+        may_return: bool,
+    ) -> bool {
         let before = *self;
         if self.period.is_some() && view.period > self.period {
-            // The amounts of a period that is over no longer matter.
+            if may_return && self.sent != 0 && !view.is_predicted {
+                // The open report must keep its period. Its confirmation brings another view.
+                return false;
+            }
+            // The amounts of a period that is over no longer matter, unless it can return.
+            let kept = if may_return { add_signed(0, self.unreported(counter)) } else { 0 };
             *self = Self::default();
             if let Usage::Fixed(fixed) = &mut counter.usage {
-                (fixed.generation, fixed.used) = (fixed.generation + 1, 0);
+                (fixed.generation, fixed.used) = (fixed.generation + 1, kept);
             }
         } else if self.period.is_some()
             && (view.is_predicted || (self.is_predicted && view.period < self.period))

@@ -1,6 +1,8 @@
 //! The reads from which a node builds views, confirmations and reports.
 
+use std::borrow::Cow;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use crate::caps;
 use crate::collections::hash::stored_of;
@@ -9,6 +11,7 @@ use crate::limit::Counter;
 use crate::model::calendar::Calendar;
 use crate::model::command::{Acquire, Command, PutClaimed};
 use crate::model::copies::{BudgetView, ChargeBudgets, LimitView};
+use crate::model::edit::Edit;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::name::{BudgetEntry, LaneName, Placement, ResourceName};
 use crate::model::numbers::Metadata;
@@ -92,19 +95,26 @@ impl State {
     pub fn foreign_budgets(&self, acquire: &Acquire) -> Vec<ResourceName> {
         let (mut names, lane) = (Vec::new(), acquire.lane.as_ref());
         for member in acquire.members() {
-            let found = self.find_resource(member).and_then(|id| self.records.resources.get(id));
-            // An instance may be packed, or may have missed a change of its template.
-            let found = found.filter(|resource| resource.instance().is_none());
-            let Some(owner) = found.or_else(|| self.template_for(member.as_str())) else {
-                continue;
-            };
-            for (entry, _) in owner.spec.budget_entries() {
+            let Some(spec) = self.spec_of(member) else { continue };
+            for (entry, _) in spec.budget_entries() {
                 let lane = lane.cloned().unwrap_or(LaneName::DEFAULT);
                 let name = self.foreign_budget(entry, &lane, &acquire.metadata);
                 names.extend(name.filter(|name| !names.contains(name)));
             }
         }
         names
+    }
+
+    /// The spec that applies to a name now. An instance may be packed, or may have missed a change, so
+    /// its template stands in for it.
+    fn spec_of(&self, name: &ResourceName) -> Option<Cow<'_, Arc<ResourceSpec>>> {
+        let id = self.find_resource(name);
+        match id.and_then(|id| self.records.resources.get(id)).filter(|it| it.instance().is_none())
+        {
+            Some(found) if self.missed_change(found).is_none() => Some(Cow::Borrowed(&found.spec)),
+            Some(_) => Some(Cow::Owned(self.current(id?)?.spec.clone())),
+            None => Some(Cow::Borrowed(&self.template_for(name.as_str())?.spec)),
+        }
     }
 
     fn foreign_budget(
@@ -153,12 +163,38 @@ impl State {
                 let heir = self.template_above(&delete.resource, pattern);
                 (&delete.resource, pattern, heir.map(|it| of_spec(&it.spec)).unwrap_or_default())
             }
+            Command::Edit(edit) => return self.queues_edited_by(edit),
             _ => return Vec::new(),
         };
         let entries = |_: &ResourceSpec| entries.clone();
         let Some(pattern) = pattern else { return self.queues(self.find_resource(name), entries) };
         let instances = under(&self.indexes.busy, pattern.prefix(), Bound::Unbounded);
         self.queues(instances.map(|(_, id)| *id), entries)
+    }
+
+    /// Like [`State::queues_changed_by`]. It errs toward more budgets, which cost only a copy.
+    fn queues_edited_by(&self, edit: &Edit) -> Vec<QueueCursor> {
+        let name = &edit.resource;
+        let pattern = edit.change.pattern().or_else(|| self.template_named(name)?.pattern());
+        let own = self.template_named(name).and_then(|record| record.own());
+        let plan = edit.change.plan().or(own.and_then(|own| own.plan.as_ref()));
+        let above = self.template_above(name, pattern).map(|it| &*it.record);
+        let inherited = plan.and_then(|plan| self.template_named(plan)).into_iter().chain(above);
+        let mut entries = edit.change.budgets();
+        entries.extend(inherited.flat_map(|it| it.spec.budget_entries()).map(|(it, _)| it.clone()));
+
+        let is_reached = |id: &ResourceId| {
+            self.records.resources.get(*id).is_some_and(|record| {
+                pattern.is_some_and(|it| record.name.as_str().starts_with(it.prefix()))
+                    || record.own().is_some_and(|own| own.plan.is_some())
+            })
+        };
+        if !name.is_template() || entries.is_empty() {
+            return self.queues(self.find_resource(name), |_| entries.clone());
+        }
+        self.queues(self.indexes.due.iter().map(|(_, id)| *id).filter(is_reached), |_| {
+            entries.clone()
+        })
     }
 
     fn queues(
@@ -221,7 +257,7 @@ impl State {
         }
         let renewed = record.copy().map_or(now, |copy| copy.renewed);
         let is_old = !is_confirmed && now.since_us(renewed) > caps::COPY_KEPT_US / 2;
-        record.follow(view, now) || (is_old && view.spec.is_some())
+        record.follow(view, now, self.level()) || (is_old && view.spec.is_some())
     }
 
     /// The number of the open report, if any.

@@ -7,6 +7,7 @@ use crate::collections::lane_order::Listing;
 use crate::limit::part::PartKind;
 use crate::limit::{Fit, Limit};
 use crate::model::ids::{LeaseSeq, ResourceId};
+use crate::model::level::Level;
 use crate::model::name::LaneName;
 use crate::model::time::LogTime;
 use crate::state::State;
@@ -60,7 +61,13 @@ impl State {
                 is_listed && is_current && self.lane_id(id, &lane.name) == Some(*lane_id),
                 || format!("{name}: lane {} is not indexed correctly", lane.name),
             )?;
-            check_lane(resource, lane, &leases.remove(&lane.name).unwrap_or_default(), self.now())?;
+            check_lane(
+                resource,
+                lane,
+                &leases.remove(&lane.name).unwrap_or_default(),
+                self.now(),
+                self.level(),
+            )?;
         }
         let is_exact = listed == order.ready.len() + order.asleep.len() + order.recharging.len();
         ensure(is_exact && order.changed.is_empty() && leases.is_empty(), || {
@@ -110,6 +117,7 @@ fn check_lane(
     lane: &Lane,
     leases: &[(LeaseSeq, &LeaseRecord)],
     now: LogTime,
+    level: Level,
 ) -> Result<(), Broken> {
     let held = leases.iter().filter(|(_, lease)| lease.is_held());
     let waiting = leases.iter().filter(|(_, lease)| lease.is_waiting());
@@ -121,7 +129,7 @@ fn check_lane(
         && lane.queue.head() == competing.map(|(seq, lease)| (lease.priority, *seq)).min();
     ensure(is_listed, || format!("{}: lane {} lists the wrong leases", resource.name, lane.name))?;
 
-    let (settings, parts) = (resource.spec.lane(&lane.name), resource.parts(lane, now));
+    let (settings, parts) = (resource.spec.lane(&lane.name), resource.parts(lane, now, level));
     let is_right = |limit: Limit<'_>, _| {
         let cost =
             held.clone().map(|(_, lease)| limit.cost(&lease.load)).fold(0, u64::saturating_add);

@@ -43,7 +43,11 @@ impl State {
         if lease.is_held() && resource.impossible_in(&lane.name, &load).is_some() {
             return Fit::ALWAYS;
         }
-        resource.ceiling_fit(&resource.parts(lane, self.now()), &load, lease.is_held())
+        resource.ceiling_fit(
+            &resource.parts(lane, self.now(), self.level()),
+            &load,
+            lease.is_held(),
+        )
     }
 
     /// The listing that follows from a lane's record and leases.
@@ -58,7 +62,7 @@ impl State {
             }
             None => match lane.idle_until {
                 Some(until) if !lane.times.0.is_empty() => Listing::Asleep(until),
-                Some(_) => asleep(part::empty_fit(&resource.parts(lane, self.now()))),
+                Some(_) => asleep(part::empty_fit(&resource.parts(lane, self.now(), self.level()))),
                 None => Listing::Unlisted,
             },
         }

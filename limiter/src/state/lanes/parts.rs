@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use crate::limit::part::{self, Part, PartKind};
 use crate::limit::{Counter, Fit, HeldCost, Limit};
 use crate::model::lane::LaneSpec;
+use crate::model::level::Level;
 use crate::model::load::Load;
 use crate::model::name::LimitName;
 use crate::model::numbers::scale;
@@ -69,11 +70,11 @@ impl Resource {
     }
 
     /// The parts of a lane. Those of a lane that has yet to follow a change are converted copies.
-    pub(crate) fn parts<'a>(&self, lane: &'a Lane, now: LogTime) -> Cow<'a, [Part]> {
+    pub(crate) fn parts<'a>(&self, lane: &'a Lane, now: LogTime, level: Level) -> Cow<'a, [Part]> {
         match &lane.standing {
             Some(standing) if !self.is_stale(lane) => Cow::Borrowed(&standing.parts),
             None if self.has_level_4_lanes() => lane.level_4_parts(&self.spec, self).into(),
-            Some(_) | None => lane.parts_under(self, None, now).into(),
+            Some(_) | None => lane.parts_under(self, None, now, level).into(),
         }
     }
 
@@ -113,6 +114,7 @@ impl Lane {
         resource: &ResourceRecord,
         held: Option<&[Load]>,
         now: LogTime,
+        level: Level,
     ) -> Vec<Part> {
         let known = match &self.standing {
             Some(standing) => Cow::Borrowed(&standing.parts[..]),
@@ -124,7 +126,7 @@ impl Lane {
                 held.map(|loads| HeldCost(loads.iter().map(|it| u128::from(it.cost(cost))).sum()))
             }
         };
-        convert(&known, resource, resource.spec.lane(&self.name), held, now)
+        convert(&known, resource, resource.spec.lane(&self.name), held, now, level)
     }
 }
 
@@ -136,6 +138,7 @@ pub(crate) fn convert(
     settings: &LaneSpec,
     held: impl Fn(&Cost) -> Option<HeldCost>,
     now: LogTime,
+    level: Level,
 ) -> Vec<Part> {
     let epoch = resource.lane_clock().map_or(0, |clock| clock.epoch);
     let mut parts = Vec::new();
@@ -160,7 +163,7 @@ pub(crate) fn convert(
                 let counter = Counter::new(whole.counter.id, &spec, now, |_| HeldCost(0));
                 Part::new(kind, spec.rule, Counter { epoch, ..counter }, whole.counter.epoch)
             });
-            part.follow(kind, &spec, whole.counter, held(&spec.cost), now);
+            part.follow(kind, &spec, whole.counter, held(&spec.cost), now, level);
             parts.push(part);
         }
     }

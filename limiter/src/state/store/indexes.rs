@@ -21,6 +21,7 @@ use crate::state::daily::index::UsageIndex;
 use crate::state::lease::{LeaseRecord, LeaseStage};
 use crate::state::resource::{Resource, ResourceRecord};
 use crate::state::store::records::Records;
+use crate::state::templates::index::OwnIndex;
 use crate::state::violation::Inconsistent;
 
 /// The group-wide indexes.
@@ -78,6 +79,7 @@ pub(crate) struct Indexes {
     pub charged: Sums<ResourceId>,
     pub usage: UsageIndex,
     pub copies: CopyIndex,
+    pub own: OwnIndex,
 }
 
 /// The times by which the resources without leases have nothing left that runs out. Calendar periods
@@ -126,6 +128,7 @@ impl Indexes {
         }
         self.names.insert(record.name.clone(), id);
         self.name_index.insert(self.name_index.hash(record.name.as_str()), id.0);
+        self.own.add(id, record);
         self.add_role(id, record);
     }
 
@@ -136,6 +139,7 @@ impl Indexes {
         }
         self.names.remove(&record.name);
         self.name_index.remove(self.name_index.hash(record.name.as_str()), id.0);
+        self.own.remove(id, record);
         self.remove_role(id, record);
     }
 

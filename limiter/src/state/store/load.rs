@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::collections::shared::Shared;
+use crate::model::definition::Definition;
 use crate::model::spec::ResourceSpec;
 use crate::state::State;
 use crate::state::store::indexes::Indexes;
@@ -15,6 +16,7 @@ use crate::state::violation::Inconsistent;
 pub struct Loader {
     records: Records,
     specs: Shared<ResourceSpec>,
+    definitions: Shared<Definition>,
     seed: u64,
 }
 
@@ -29,7 +31,7 @@ impl Loader {
     #[must_use]
     pub fn seeded(seed: u64) -> Self {
         let records = Records::unloaded(RecordChanges::default());
-        Self { records, specs: Shared::default(), seed }
+        Self { records, specs: Shared::default(), definitions: Shared::default(), seed }
     }
 
     /// Adds one record.
@@ -39,6 +41,11 @@ impl Loader {
     pub fn record(&mut self, key: RecordKey, mut record: Record) -> Result<(), Inconsistent> {
         if let Some(spec) = spec_in(&mut record) {
             *spec = self.specs.share(spec.clone());
+        }
+        if let Record::Resource(resource) = &mut record
+            && let Some(own) = resource.sharing.as_mut().and_then(|sharing| sharing.own.as_mut())
+        {
+            own.definition = self.definitions.share(own.definition.clone());
         }
         let twice = self.records.load(key, record)?;
         if twice { Err(Inconsistent(format!("duplicate record for {key:?}"))) } else { Ok(()) }
@@ -55,13 +62,13 @@ impl Loader {
     /// # Errors
     /// [`Inconsistent`] if a record refers to a missing one.
     pub fn finish(self) -> Result<State, Inconsistent> {
-        let Self { mut records, specs, seed } = self;
+        let Self { mut records, specs, definitions, seed } = self;
         if records.meta.is_absent() {
             return Err(Inconsistent("the meta record is missing".to_owned()));
         }
 
         let indexes = Indexes::of(&mut records, seed)?;
-        let mut state = State { records, indexes, specs, defects: 0 };
+        let mut state = State { records, indexes, specs, definitions, defects: 0 };
         state.link_lanes()?;
         for id in state.records.blocks.keys().copied().collect::<Vec<_>>() {
             state.list_block(id);

@@ -81,7 +81,7 @@ impl Packed {
             sweep: None,
             deleted: false,
             pause,
-            sharing: Some(Box::new(Sharing { role, lanes: None, recalled_until })),
+            sharing: Some(Box::new(Sharing { role, lanes: None, recalled_until, own: None })),
         }
     }
 }

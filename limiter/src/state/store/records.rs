@@ -13,8 +13,8 @@ use crate::model::api_key::ApiKey;
 use crate::model::daily::RegionRemoval;
 use crate::model::ids::{BlockId, LaneId, LeaseSeq, ResourceId, RowId};
 use crate::model::level::{
-    Features, LEVEL_BUDGETS, LEVEL_COPIES, LEVEL_DELETE_USAGE, LEVEL_FEEDBACK, LEVEL_MONTHS,
-    LEVEL_REMOVALS, LEVEL_RESTORES, LEVEL_SHARING,
+    Features, LEVEL_BUDGETS, LEVEL_COPIES, LEVEL_DELETE_USAGE, LEVEL_EDITS, LEVEL_FEEDBACK,
+    LEVEL_MONTHS, LEVEL_REMOVALS, LEVEL_RESTORES, LEVEL_SHARING,
 };
 use crate::model::name::RequestId;
 use crate::model::outcome::{Reply, ResourceView};
@@ -35,7 +35,7 @@ use crate::state::store::changes::{
 };
 use crate::state::store::packed::ResourceTable;
 use crate::state::store::table::{RecordTable, WrongKind};
-use crate::state::templates::TemplateChange;
+use crate::state::templates::{Edits, TemplateChange};
 use crate::state::violation::{Inconsistent, InvariantViolation};
 
 /// Declares the kinds of records as `Kind(id, if there are several) holds Type on table`. Their
@@ -421,6 +421,7 @@ pub struct Meta {
     pub(crate) removals: Vec<RegionRemoval>,
     /// In the global group: the lost nodes and the restored regions.
     pub(crate) recovery: Recovery,
+    pub(crate) edits: Edits,
 }
 stored!(Meta: [] now [leases_made, resources_made, requests_remembered, fencing_token, forgotten_early] {
     1: lanes_made since LEVEL_SHARING,
@@ -433,6 +434,7 @@ stored!(Meta: [] now [leases_made, resources_made, requests_remembered, fencing_
     8: first_date since LEVEL_DELETE_USAGE,
     9: removals since LEVEL_REMOVALS,
     10: recovery since LEVEL_RESTORES,
+    11: edits since LEVEL_EDITS,
 });
 
 /// The retained response to a change.

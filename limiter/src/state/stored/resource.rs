@@ -11,7 +11,7 @@ use crate::model::feedback::FeedbackSpec;
 use crate::model::ids::LeaseSeq;
 use crate::model::lane::LaneSpec;
 use crate::model::level::{
-    LEVEL_BUDGETS, LEVEL_COPIES, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE, LEVEL_SHARING,
+    LEVEL_BUDGETS, LEVEL_COPIES, LEVEL_EDITS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE, LEVEL_SHARING,
 };
 use crate::model::name::{BudgetEntry, LaneKey, LimitName, ResourceName};
 use crate::model::price::Prices;
@@ -35,6 +35,7 @@ struct Extended {
     usage_days: u64,
     fail_fast: bool,
     regional_copies: bool,
+    uncapped_waits: bool,
 }
 stored!(Extended: [] version [] {
     1: feedback since LEVEL_FEEDBACK,
@@ -49,6 +50,7 @@ stored!(Extended: [] version [] {
     10: usage_days since LEVEL_BUDGETS,
     11: fail_fast since LEVEL_BUDGETS,
     12: regional_copies since LEVEL_COPIES,
+    13: uncapped_waits since LEVEL_EDITS,
 });
 
 /// The gates of a resource, by the id of their counter.
@@ -109,6 +111,7 @@ impl Serialize for ResourceRecord {
                 usage_days: self.spec.usage_days,
                 fail_fast: self.spec.fail_fast,
                 regional_copies: self.spec.regional_copies,
+                uncapped_waits: self.spec.uncapped_waits,
             },
             effective_index: self.effective_index,
             limits: LimitForms(self),
@@ -166,6 +169,7 @@ impl TryFrom<StoredResource> for ResourceRecord {
             usage_days,
             fail_fast,
             regional_copies,
+            uncapped_waits,
         } = stored.extended;
         attach_gates(&mut counters, gates);
         Ok(Self {
@@ -187,6 +191,7 @@ impl TryFrom<StoredResource> for ResourceRecord {
                 usage_days,
                 fail_fast,
                 regional_copies,
+                uncapped_waits,
             }),
             counters: counters.into(),
             limits_made: stored.limits_made,

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::model::ids::ResourceId;
 use crate::state::State;
 use crate::state::check::{Broken, ensure};
 use crate::state::resource::Resource;
+use crate::state::templates::index::OwnIndex;
 
 impl State {
     /// Templates and instances are indexed, and an instance that has missed nothing has the spec
@@ -13,15 +15,20 @@ impl State {
         let unpacked =
             self.records.resources.iter().map(|(id, found)| (id, (*found.record).clone()));
         let records = unpacked.chain(self.records.resources.copies_packed());
-        let (mut templates, mut instances) = (0, BTreeMap::new());
+        let (mut templates, mut instances, mut own) = (0, BTreeMap::new(), OwnIndex::default());
         for (id, record) in records.filter(|(_, record)| !record.deleted) {
             let name = &record.name;
             let is_indexed = |prefix| self.indexes.templates.get(prefix) == Some(id);
             templates +=
                 usize::from(record.pattern().is_some_and(|pattern| is_indexed(pattern.prefix())));
-            ensure(record.pattern().is_some() == name.is_template(), || {
-                format!("{name}: has the wrong role")
-            })?;
+            ensure(
+                (record.pattern().is_some() || record.is_plan() && record.own().is_some())
+                    == name.is_template(),
+                || format!("{name}: has the wrong role"),
+            )?;
+
+            own.add(id, &record);
+            self.check_own(id)?;
 
             let Some(instance) = record.instance() else { continue };
             *instances.entry(instance.pattern.clone()).or_default() += 1;
@@ -46,7 +53,21 @@ impl State {
         let is_exact = templates == indexes.templates.len()
             && instances == indexes.instances
             && indexes.instances_len == indexes.busy.len() + indexes.idle.len()
+            && own == indexes.own
             && indexes.touched.is_empty();
         ensure(is_exact, || "the indexes of templates and instances are wrong".to_owned())
+    }
+
+    /// A definition with own fields has the spec that they give over its present templates.
+    fn check_own(&self, id: ResourceId) -> Result<(), Broken> {
+        let Some(record) = self.current(id) else { return Ok(()) };
+        let (Some(own), name) = (record.own(), &record.name) else { return Ok(()) };
+        let above = self.template_above(name, record.pattern()).filter(|_| !record.is_plan());
+        let inherited = own.inherited(|template| self.full_definition(template));
+        let holds = own.above == above.and_then(|it| it.as_above())
+            && own.plan.as_ref().is_none_or(|plan| self.template_named(plan).is_some())
+            && own.definition.inheriting(&inherited).resolve().as_ref() == Ok(&*record.spec)
+            && record.version <= self.records.meta.edits.version;
+        ensure(holds, || format!("{name}: differs from its own fields over its templates"))
     }
 }

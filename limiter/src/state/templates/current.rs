@@ -1,4 +1,4 @@
-//! Finds the template changes that an instance has missed, and applies them to a copy for reads.
+//! Finds the template changes that an instance or follower has missed, and applies them to a copy for reads.
 
 use std::borrow::Cow;
 
@@ -15,7 +15,8 @@ impl TemplateChange {
     /// Returns true if the change is to the instance's template, or creates one that takes it over.
     fn concerns(&self, name: &ResourceName, instance: &Instance) -> bool {
         let (own, changed) = (instance.pattern.as_str().len(), self.pattern.as_str().len());
-        (changed == own || (changed > own && self.spec.is_some() && self.heir.is_none()))
+        self.succession.is_none()
+            && (changed == own || (changed > own && self.spec.is_some() && self.heir.is_none()))
             && name.as_str().starts_with(self.pattern.prefix())
     }
 
@@ -54,9 +55,15 @@ impl State {
 
     /// The first template change that a resource has yet to follow, with its number.
     pub(crate) fn missed_change(&self, record: &ResourceRecord) -> Option<(u64, &TemplateChange)> {
-        let instance = record.instance().filter(|_| !record.deleted)?;
-        let mut later = self.records.template_changes.range(instance.followed + 1..);
-        let (number, change) = later.find(|(_, change)| change.concerns(&record.name, instance))?;
+        let own = record.own().filter(|_| !record.name.is_template());
+        let followed = record.instance().map(|it| it.followed).or(own.map(|it| it.followed));
+        let followed = followed.filter(|_| !record.deleted)?;
+        let concerns = |change: &TemplateChange| match record.instance() {
+            Some(instance) => change.concerns(&record.name, instance),
+            None => own.is_some_and(|own| record.succeeds_with(own, change)),
+        };
+        let mut later = self.records.template_changes.range(followed + 1..);
+        let (number, change) = later.find(|(_, change)| concerns(change))?;
         Some((*number, change))
     }
 
@@ -77,9 +84,19 @@ impl State {
         let held = |cost: &Cost| held_cost(&self.live(id).held, &self.records.leases, cost, level);
         while let Some((number, change)) = self.missed_change(&record) {
             enter(&mut record, &change.periods);
-            record.to_mut().respec(change.spec.clone()?, change.at, level, &held);
-            enter(&mut record, &change.periods);
-            change.label(number, record.to_mut());
+            let followed = self.follow_succession(&record, number, change);
+            let spec = match &followed {
+                Some(followed) => followed.spec.clone(),
+                None => Some(change.spec.clone()?),
+            };
+            if let Some(spec) = spec {
+                record.to_mut().respec(spec, change.at, level, &held);
+                enter(&mut record, &change.periods);
+            }
+            match followed {
+                Some(followed) => followed.label(change, record.to_mut()),
+                None => change.label(number, record.to_mut()),
+            }
         }
         enter(&mut record, self.periods());
         (!record.deleted).then_some(record)

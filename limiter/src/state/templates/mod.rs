@@ -7,6 +7,7 @@
 //! although no instance is edited. An instance follows the changes that it has missed when it is next
 //! used or read: one by one, and each as of its own time, because conversions of usage do not compose.
 //! A sweep visits the remaining instances in bounded steps, and then drops the change.
+//! [`inherit`] does the same for resources that have fields of their own.
 //!
 //! # Invariants
 //!
@@ -15,13 +16,18 @@
 
 pub(crate) mod check;
 pub(crate) mod current;
+pub(crate) mod index;
+pub(crate) mod inherit;
+mod own;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use own::{Above, Edits, Own, Succession};
+
 use crate::caps;
-use crate::model::level::LEVEL_FAIRNESS;
+use crate::model::level::{LEVEL_EDITS, LEVEL_FAIRNESS};
 use crate::model::name::{NamePattern, ResourceName};
 use crate::model::spec::ResourceSpec;
 use crate::model::stored::stored;
@@ -65,7 +71,11 @@ pub struct TemplateChange {
     /// For a deletion: the `match` of the enclosing template, to which the instances return.
     /// `template`, `spec` and `version` are then those of that template.
     pub(crate) heir: Option<NamePattern>,
+    /// Present if the change is for followers instead of instances. `pattern` then matches all of
+    /// them, `spec` is `None`, and `version` is their new one.
+    pub(crate) succession: Option<Box<Succession>>,
 }
 stored!(TemplateChange: [template, pattern, spec] version [index, at, periods, sweeps_all, swept] {
     1: heir since LEVEL_FAIRNESS,
+    2: succession since LEVEL_EDITS,
 });

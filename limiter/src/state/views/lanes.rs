@@ -97,9 +97,10 @@ impl State {
         if settings.max.is_empty() && settings.reserve.is_empty() {
             return LaneLimits::default();
         }
-        let unused = || parts::convert(&[], record, settings, |_| None, at);
+        let unused = || parts::convert(&[], record, settings, |_| None, at, self.level());
         let in_use = id.and_then(|id| self.lane(id, lane));
-        let parts = in_use.map_or_else(unused, |lane| lane.parts_under(record, None, at));
+        let parts =
+            in_use.map_or_else(unused, |lane| lane.parts_under(record, None, at, self.level()));
 
         let of_kind = |kind| -> Vec<LimitUsage> {
             let views = parts.iter().filter(|part| part.kind == kind).filter_map(|part| {

@@ -127,6 +127,7 @@ impl State {
         let template = filter.template.as_ref().map(ResourceName::of_template);
         let pattern = template.as_ref().map(|name| self.resource(name)?.pattern);
         let prefix = match &pattern {
+            _ if template.as_ref().is_some_and(|name| self.members(name) > 0) => &filter.prefix,
             Some(None) => return (Vec::new(), None),
             Some(Some(pattern)) if pattern.prefix().starts_with(&filter.prefix) => pattern.prefix(),
             Some(Some(_)) | None => &filter.prefix,
@@ -135,7 +136,9 @@ impl State {
         let names: Vec<_> = self.named(prefix, from).take(max).collect();
         let views =
             names.iter().filter_map(|(_, id)| Some(self.current(**id)?.view(at.max(self.now()))));
-        let views = views.filter(|view| template.is_none() || view.template == template);
+        let views = views.filter(|view| {
+            template.is_none() || view.template.as_ref().or(view.plan()) == template.as_ref()
+        });
         let views = views.filter(|view| !filter.no_instances || view.template.is_none());
         let last = names.last().filter(|_| names.len() == max);
         (views.collect(), last.map(|(name, _)| (*name).clone()))
@@ -162,7 +165,7 @@ impl State {
     /// The number of resources, including instances.
     #[must_use]
     pub fn resources_len(&self) -> usize {
-        self.indexes.names.len() - self.indexes.templates.len()
+        self.indexes.names.len() - self.indexes.templates.len() - self.indexes.own.plans
     }
 
     /// The usage of a resource at log time `at`. O(limits).
@@ -210,7 +213,8 @@ impl State {
         let fits_at = if is_deferred {
             self.recharge_at(seq, at)
         } else {
-            let parts = self.lane(id, lease.lane()).map(|lane| resource.parts(lane, at));
+            let parts =
+                self.lane(id, lease.lane()).map(|lane| resource.parts(lane, at, self.level()));
             let ceiling = resource.ceiling_fit(&parts.unwrap_or_default(), &load, false);
             ceiling.max(self.shared_fit(resource, request, at)).time()
         };

@@ -88,11 +88,15 @@ impl UsageBounds {
                 lower.end_entry();
                 let period =
                     limit.spec.calendar().and_then(|calendar| state.periods().get(&calendar));
+                let has_returned = period.is_some_and(|it| it.counts_from() < it.generation);
                 let period = period.map(|period| period.generation);
                 // A new calendar period has begun.
                 if std::mem::replace(generation, period) != period {
                     lower.restart(true);
                     upper.begin_period();
+                }
+                if has_returned {
+                    upper.count_all_periods();
                 }
                 let reported = limit.usage.and_then(|usage| usage.provider_limit);
                 let reported_before = std::mem::replace(provider_limit, reported);

@@ -31,6 +31,11 @@ impl UpperBound {
         self.period_from = self.charges.len();
     }
 
+    /// Assumes that a calendar has returned to its first period.
+    pub fn count_all_periods(&mut self) {
+        self.period_from = 0;
+    }
+
     pub fn charge(&mut self, lane: Option<&str>, units: u64, now: u64) {
         self.charges.push(((now, units.into()), lane.map(str::to_owned)));
     }

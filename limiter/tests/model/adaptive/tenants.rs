@@ -95,6 +95,7 @@ impl Tenants {
             self.check_arrival(acquire, refusal, &applied.events)?;
         }
         applied.events.iter().try_for_each(|event| self.apply_event(state, event))?;
+        self.count_dropped();
         self.model.end(usize::MAX);
 
         for lease in &self.held {
@@ -108,6 +109,16 @@ impl Tenants {
             }
         }
         check_usage_rows(&self.model, state)
+    }
+
+    /// Counts the held leases of deleted resources, which end without an event.
+    fn count_dropped(&mut self) {
+        let Model { resources, bills, .. } = &self.model;
+        let is_dropped = |it: &LeaseId| resources[bills[&lease_number(*it)].resource].deleted;
+        for lease in self.held.iter().copied().filter(is_dropped).collect::<Vec<_>>() {
+            self.held.retain(|held| *held != lease);
+            self.model.expire_bill(lease_number(lease));
+        }
     }
 
     /// Applies a successful configuration change to the model, without the settings that the model

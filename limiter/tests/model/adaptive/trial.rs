@@ -104,7 +104,11 @@ fn check_rejected(
                 return Err(format!("{name} rejected early, but waiting succeeds with {refund:?}"));
             }
             Ok(Some(blocked)) => blocked,
-            Err(Refusal::LoadExceedsCapacity { .. } | Refusal::DimensionNeeded { .. }) => {
+            Err(
+                Refusal::LoadExceedsCapacity { .. }
+                | Refusal::DimensionNeeded { .. }
+                | Refusal::Uncounted(_),
+            ) => {
                 return Ok(Vec::new());
             }
             Err(refusal) => return Err(format!("waiting in the copy failed: {refusal}")),

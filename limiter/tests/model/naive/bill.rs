@@ -46,6 +46,7 @@ pub fn price_of(prices: &Prices, load: &Load) -> Option<u64> {
 #[derive(Debug, Clone)]
 pub struct BudgetCharge {
     pub budget: usize,
+    /// The name of the limit at the grant.
     pub limit: &'static str,
     pub charged: Charged,
     /// The usage that has been applied to the limit, including units that were dropped because of

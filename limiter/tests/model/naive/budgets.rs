@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::bill::{Bill, BudgetCharge, MAX, price_of};
-use super::limit::{Charged, cost, max_cost};
+use super::limit::{Charged, capacity, cost, max_cost};
 use super::{LeaseStage, Model, Response};
 use crate::steps::{ALL_NAMES, Acquire, Cost, Kind, Limit, Load, Report, TrueUp};
 
@@ -247,8 +247,9 @@ impl Model {
 
     /// Refunds a lease's charges to its budgets. `case` is the label for the coverage tally.
     fn refund_budgets(&mut self, lease: usize, case: &'static str) {
-        for BudgetCharge { budget, limit, charged, .. } in &self.bills[&lease].charges {
-            let limit = self.resources[*budget].limits.get_mut(limit);
+        for BudgetCharge { budget, charged, .. } in &self.bills[&lease].charges {
+            let limit =
+                self.resources[*budget].limits.values_mut().find(|it| it.uid == charged.uid);
             if limit.is_some_and(|limit| limit.refund(charged, charged.units, self.now) > 0) {
                 self.covered_cases.push(case);
             }
@@ -261,9 +262,9 @@ impl Model {
         let bill = self.bills.get_mut(&lease).unwrap();
         let is_reported = bill.highest().map(|units| units.is_some());
         let mut charges = std::mem::take(&mut bill.charges);
-        for BudgetCharge { budget, limit, charged, counted, paid } in &mut charges {
+        for BudgetCharge { budget, charged, counted, paid, .. } in &mut charges {
             let resource = &mut self.resources[*budget];
-            let limit = resource.limits.get_mut(limit).filter(|limit| {
+            let limit = resource.limits.values_mut().find(|limit| {
                 !resource.deleted
                     && limit.uid == charged.uid
                     && limit.spec.kind != Kind::Concurrency
@@ -291,6 +292,9 @@ impl Model {
             if actual > *counted && limit.spec.true_up != TrueUp::None {
                 *paid += limit.debit(actual - std::mem::replace(counted, actual), self.now);
                 self.covered_cases.push("budget debited");
+                let is_beyond = limit.used(0, self.now) > capacity(&limit.spec) + limit.spec.quota;
+                let is_beyond = is_beyond && limit.spec.cost == Cost::Spend;
+                self.covered_cases.extend(is_beyond.then_some("spend beyond the cap on debt"));
             } else if is_final && actual < *paid && limit.spec.true_up == TrueUp::Both {
                 let unused = (*paid - actual).min(charged.units);
                 let units = limit.refund_unused(charged, unused, self.now);

@@ -7,7 +7,8 @@ use super::lanes::Lanes;
 use super::limit::TrackedLimit;
 use super::{Model, Pause, RememberedRequest, Resource, Response};
 use crate::steps::{
-    BillingChange, Change, Command, Condition, Kind, Lane, LaneChange, Limit, Spec, TrueUp,
+    BillingChange, Change, Command, Condition, Cost, DAYS, Kind, Lane, LaneChange, Limit, Spec,
+    TrueUp,
 };
 
 impl Model {
@@ -185,10 +186,43 @@ impl Model {
         (!is_match).then_some(Response::WrongVersion(version))
     }
 
+    /// Moves each limit with lasting usage that `spec` lacks to the first free name that has the same
+    /// cost and period. The charges of leases go with it.
+    fn rename_limits(&mut self, id: usize, spec: &Spec) {
+        let meaning = |limit: &Limit| match limit.kind {
+            Kind::Concurrency => None,
+            Kind::Fixed(zone) => Some((limit.cost, limit.window_ms, Some(zone))),
+            Kind::Window | Kind::Bucket => Some((limit.cost, limit.window_ms, None)),
+        };
+        let limits = &mut self.resources[id].limits;
+        let stays = |name: &str| {
+            let both = limits.get(name).zip(spec.limits.get(name));
+            both.is_some_and(|(old, new)| meaning(&old.spec) == meaning(new))
+        };
+        let mut free: Vec<_> = spec.limits.iter().filter(|(name, _)| !stays(name)).collect();
+        let mut moves = Vec::new();
+        for (old, limit) in limits.iter().filter(|(name, _)| !stays(name)) {
+            let Some((cost, window_ms, _)) = meaning(&limit.spec) else { continue };
+            let heir = free.iter().position(|(_, new)| meaning(new) == meaning(&limit.spec));
+            if let Some(nth) = heir.filter(|_| cost == Cost::Spend || window_ms >= DAYS.0) {
+                moves.push((*old, *free.remove(nth).0));
+            }
+        }
+
+        move_entries(limits, &moves);
+        for lease in self.leases.iter_mut().filter(|lease| lease.resource == id) {
+            move_entries(&mut lease.charges, &moves);
+        }
+        self.covered_cases.extend(moves.iter().map(|_| "limit renamed"));
+    }
+
     /// Carries the usage over to a new spec. The caller must then call `advance`.
     pub(super) fn respec(&mut self, id: usize, spec: Spec) {
         let blocks = self.blocks.iter_mut().filter(|block| block.resource == id);
         blocks.for_each(|block| block.is_overdrawn = true);
+        if self.level > 9 {
+            self.rename_limits(id, &spec);
+        }
         let resource = &mut self.resources[id];
         resource.limits.retain(|name, _| spec.limits.contains_key(name));
         for (name, limit) in &spec.limits {
@@ -198,22 +232,31 @@ impl Model {
             };
             if let Some(known) = resource.limits.get_mut(name).filter(|known| !starts_unused(known))
             {
-                known.respec(limit.clone(), self.now);
+                known.respec(limit.clone(), self.now, self.level);
                 if self.level > 3 {
                     known.cap_backlog(self.now);
                 }
             } else {
                 self.limits_created += 1;
-                resource
-                    .limits
-                    .insert(name, TrackedLimit::new(limit.clone(), self.limits_created, self.now));
+                resource.limits.insert(
+                    name,
+                    TrackedLimit::new(limit.clone(), self.limits_created, self.now, self.level),
+                );
             }
         }
 
         resource.spec = spec;
         resource.is_changed = true;
+        self.has_dated_rows |= self.level > 9 && self.uses(DAYS);
         self.respec_lanes(id);
     }
+}
+
+/// Moves entries from their old to their new names, all at once.
+fn move_entries<T>(map: &mut BTreeMap<&'static str, T>, moves: &[(&'static str, &'static str)]) {
+    let moved: Vec<_> =
+        moves.iter().filter_map(|(old, new)| Some((*new, map.remove(old)?))).collect();
+    map.extend(moved);
 }
 
 fn patch_billing(spec: &mut Spec, change: BillingChange) {

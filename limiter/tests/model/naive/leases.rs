@@ -48,6 +48,9 @@ impl Model {
         if let Some(response) = self.permanent_rejection_in_lane(id, acquire) {
             return Err(response);
         }
+        if let Some(response) = self.uncounted_rejection(id, &acquire.load) {
+            return Err(response);
+        }
         if let Some(response) = self.billing_rejection(id, acquire) {
             return Err(response);
         }

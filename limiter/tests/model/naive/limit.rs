@@ -44,6 +44,12 @@ pub struct TrackedLimit {
     debited: Option<(Box<TrackedLimit>, Option<u64>)>,
     /// The quota that the provider last reported.
     pub provider_limit: Option<u64>,
+    /// True if no cap on debt applies. The copy in `debited` always has one.
+    is_uncapped: bool,
+    /// The usage that each reset has ended, by the number of the reset at which it began.
+    ended: Vec<(u64, u64)>,
+    /// The part of that usage which belongs to the current period.
+    pub returned: u64,
 }
 
 /// A lease's charge under a limit.
@@ -93,8 +99,9 @@ fn counts_until(at: u64, limit: &Limit) -> u64 {
 }
 
 impl TrackedLimit {
-    pub fn new(spec: Limit, uid: u64, now: u64) -> Self {
-        let quota = spec.quota;
+    /// From level 10 on, a limit on spend has no cap on debt.
+    pub fn new(spec: Limit, uid: u64, now: u64, level: u32) -> Self {
+        let (quota, is_uncapped) = (spec.quota, level > 9 && spec.cost == Cost::Spend);
         Self {
             spec,
             uid,
@@ -106,6 +113,9 @@ impl TrackedLimit {
             resets: 0,
             debited: None,
             provider_limit: None,
+            is_uncapped,
+            ended: Vec::new(),
+            returned: 0,
         }
     }
 
@@ -170,7 +180,7 @@ impl TrackedLimit {
     pub fn observe(&mut self, free: i128, ends: Option<u64>, now: u64) {
         self.debited_mut(now);
         let (mut debited, mut until) = self.debited.take().unwrap_or_else(|| {
-            let mut copy = Box::new(self.clone());
+            let mut copy = Box::new(Self { is_uncapped: false, ..self.clone() });
             copy.cap_backlog(now);
             (copy, None)
         });
@@ -259,7 +269,7 @@ impl TrackedLimit {
         match self.spec.kind {
             Kind::Concurrency => held,
             Kind::Window | Kind::Fixed(_) => {
-                self.live_charges(now).iter().map(|(_, _, units)| units).sum()
+                self.returned + self.live_charges(now).iter().map(|(_, _, n)| n).sum::<u64>()
             }
             Kind::Bucket => {
                 u64::try_from(self.backlog(now).div_ceil(u128::from(window_us(&self.spec))))
@@ -292,8 +302,14 @@ impl TrackedLimit {
         Some((self.spec.window_ms, zone))
     }
 
-    /// Begins a new calendar period.
-    pub fn reset(&mut self) {
+    /// Counts the usage since a reset of the calendar, which may be earlier than the last one.
+    pub fn count_from(&mut self, reset: u64) {
+        self.returned = self.ended.iter().filter(|(began, _)| *began >= reset).map(|it| it.1).sum();
+    }
+
+    /// Ends the usage that has been counted since the reset `began`.
+    pub fn reset(&mut self, began: u64) {
+        self.ended.push((began, self.own_used(0, 0) - self.returned));
         (self.history_id, self.resets, self.debited) = (self.history_id + 1, self.resets + 1, None);
         self.history.clear();
         self.grants.clear();
@@ -421,7 +437,7 @@ impl TrackedLimit {
     /// Caps a bucket's debt at one quota.
     pub fn cap_backlog(&mut self, now: u64) {
         self.debited_mut(now).into_iter().for_each(|debited| debited.cap_backlog(now));
-        if self.spec.kind == Kind::Bucket {
+        if self.spec.kind == Kind::Bucket && !self.is_uncapped {
             let max = (capacity(&self.spec) + self.spec.quota) * window_us(&self.spec);
             let scaled = self.backlog(now).saturating_sub(max.into());
             self.history.push((now, HistoryEntry::Drain { scaled }));
@@ -452,17 +468,18 @@ impl TrackedLimit {
     }
 
     /// Returns the units that can still be debited. The usage may exceed the capacity by at most
-    /// one quota.
+    /// one quota, unless it is money.
     fn debitable(&self, now: u64) -> u64 {
         let max = capacity(&self.spec) + self.spec.quota;
         match self.spec.kind {
+            Kind::Concurrency => 0,
+            _ if self.is_uncapped => u64::MAX,
             Kind::Window | Kind::Fixed(_) => max.saturating_sub(self.own_used(0, now)),
             Kind::Bucket => {
                 let scale = u128::from(window_us(&self.spec));
                 u64::try_from((u128::from(max) * scale).saturating_sub(self.backlog(now)) / scale)
                     .unwrap()
             }
-            Kind::Concurrency => 0,
         }
     }
 
@@ -493,7 +510,8 @@ impl TrackedLimit {
     }
 
     /// Applies a new spec, and carries over the usage.
-    pub fn respec(&mut self, spec: Limit, now: u64) {
+    pub fn respec(&mut self, spec: Limit, now: u64, level: u32) {
+        self.is_uncapped = level > 9 && spec.cost == Cost::Spend;
         let old = std::mem::replace(&mut self.spec, spec);
         self.grants.clear();
         let new = self.spec.clone();
@@ -504,7 +522,7 @@ impl TrackedLimit {
         // same algorithm too.
         self.provider_limit.take_if(|_| !same_window || new.kind == Kind::Concurrency);
         self.debited.take_if(|_| !same_window || old.kind != new.kind);
-        self.debited_mut(now).into_iter().for_each(|debited| debited.respec(new.clone(), now));
+        self.debited_mut(now).into_iter().for_each(|debited| debited.respec(new.clone(), now, 0));
 
         let carried = match (old.kind, new.kind) {
             (Kind::Bucket, Kind::Bucket) | (Kind::Window, Kind::Window) if same_window => {
@@ -534,6 +552,7 @@ impl TrackedLimit {
         };
 
         self.history_id += 1;
+        (self.ended, self.returned) = (Vec::new(), 0);
         self.history = vec![(now, quota)];
         self.history.extend(carried);
         self.history.sort_by_key(|(at, _)| *at);

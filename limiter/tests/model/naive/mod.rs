@@ -108,6 +108,7 @@ pub enum Response {
     /// The budget that rejected the request, and its rejection.
     Budget(String, Box<Response>),
     Unpriced,
+    Uncounted,
     /// The rejections by a pool's resources. The core may report any one of them, because its
     /// choice depends on estimates.
     OneOf(Vec<Response>),
@@ -235,6 +236,10 @@ pub struct Model {
     resources_created: u64,
     /// The current periods, by period length and time zone.
     periods: BTreeMap<(u64, &'static str), Period>,
+    /// The count of calendar resets so far.
+    resets: u64,
+    /// True once a resource has used the calendar of usage rows.
+    has_dated_rows: bool,
     /// The resources that have yet to be advanced, because a pool's lease or a charge to a budget
     /// has changed them.
     touched: VecDeque<usize>,
@@ -394,6 +399,18 @@ impl Model {
         let exceeded =
             limits.iter().find(|(_, limit)| cost(&limit.spec, load) > max_cost(&limit.spec));
         exceeded.map(|(name, _)| Response::LoadExceeds((*name).to_owned()))
+    }
+
+    /// From level 10 on, rejects a map if the limits count dimensions, but none that it has. Prices,
+    /// budgets and a limit on the load count every map.
+    fn uncounted_rejection(&self, id: usize, load: &Load) -> Option<Response> {
+        let spec = &self.resources[id].spec;
+        let has = |costs: [Cost; 2]| spec.limits.values().any(|limit| costs.contains(&limit.cost));
+        let is_uncounted = has([Cost::Spend, Cost::Output])
+            && !has([Cost::Load, Cost::DimensionA])
+            && !spec.billing.is_billed();
+        (self.level > 9 && matches!(load, Load::Map { .. }) && is_uncounted)
+            .then_some(Response::Uncounted)
     }
 
     fn end_lease(&mut self, lease: usize, stage: LeaseStage, reason: Option<Response>) {

@@ -61,13 +61,13 @@ impl Model {
                     let spec = part_of(&parent.spec, *quota);
                     let tracked = match known.remove(&key).filter(|old| old.parent == parent.uid) {
                         Some(Counter { mut tracked, .. }) => {
-                            tracked.respec(spec, self.now);
+                            tracked.respec(spec, self.now, self.level);
                             tracked.cap_backlog(self.now);
                             tracked
                         }
                         None => {
                             self.limits_created += 1;
-                            TrackedLimit::new(spec, self.limits_created, self.now)
+                            TrackedLimit::new(spec, self.limits_created, self.now, self.level)
                         }
                     };
                     resource.lanes.parts.insert(key, Counter { parent: parent.uid, tracked });

@@ -60,20 +60,32 @@ impl Model {
         self.grant_waiters(id);
     }
 
-    /// Rejects the waiters of a deleted resource, and drops its held leases.
+    /// Rejects the waiters of a deleted resource, and drops its held leases. From level 10 on, those
+    /// count in the usage rows as if they had expired.
     fn clear_deleted(&mut self, id: usize) {
         let passed_over = self.waiters_where(id, |presence| presence == Presence::PassedOver);
         for lease in self.queue(id).into_iter().chain(passed_over) {
             self.reject(lease, id, Response::ResourceDeleted);
         }
-        for lease in &mut self.leases {
-            lease.is_evicted |= lease.resource == id && lease.stage == LeaseStage::Held;
+        for lease in 0..self.leases.len() {
+            let Lease { resource, stage, is_evicted, .. } = self.leases[lease];
+            if resource != id || stage != LeaseStage::Held || is_evicted {
+                continue;
+            }
+            self.leases[lease].is_evicted = true;
+            if self.level > 9 {
+                self.expire_bill(lease);
+                let is_counted = self.bills[&lease].posted.is_some();
+                self.covered_cases.extend(is_counted.then_some("dropped lease counted"));
+            }
         }
     }
 
     /// Rejects a waiter whose load can never be granted under the resource's current spec.
     fn reject_if_impossible(&mut self, lease: usize, id: usize) {
-        if let Some(reason) = self.permanent_rejection_in_lane(id, &self.leases[lease].acquire) {
+        let acquire = &self.leases[lease].acquire;
+        let uncounted = self.uncounted_rejection(id, &acquire.load);
+        if let Some(reason) = self.permanent_rejection_in_lane(id, acquire).or(uncounted) {
             self.reject(lease, id, reason);
         }
     }

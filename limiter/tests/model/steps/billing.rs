@@ -206,10 +206,13 @@ impl Dice {
     /// Occasionally generates a scripted series of commands that random choice would seldom
     /// produce.
     pub fn billing_episode(&mut self) -> Option<Vec<Command>> {
-        if !self.features.billing || !self.one_in(30) {
+        let may_jump = self.level >= ratequeue_limiter::LEVEL_EDITS && self.features.calendars;
+        if !self.features.billing || !self.one_in(if may_jump { 12 } else { 30 }) {
             return None;
         }
-        Some(if self.features.calendars && self.one_in(2) {
+        Some(if may_jump && self.one_in(5) {
+            self.jump_and_return()
+        } else if self.features.calendars && self.one_in(2) {
             self.reset_during_a_lease()
         } else {
             self.compete_for_budgets()
@@ -254,6 +257,15 @@ impl Dice {
         ]
     }
 
+    /// Lets the clock jump ahead and return, with an acquire before, during and after the jump.
+    fn jump_and_return(&mut self) -> Vec<Command> {
+        let (period_ms, zone) = self.pick(&[(60_000, "UTC"), (3_600_000, "UTC")]);
+        let begin =
+            |number| Command::BeginPeriod { period_ms, zone, number, remaining_ms: period_ms };
+        let (number, ahead) = (self.rng.random_range(4..8), self.pick(&[10_000, 20_000]));
+        [number, ahead, number].into_iter().flat_map(|it| [begin(it), self.acquire("x")]).collect()
+    }
+
     /// Generates a usage report without the provider's rate limit headers.
     fn usage(&mut self) -> Report {
         let Report { mut used, throttled, is_ok, .. } = self.report();
@@ -279,9 +291,21 @@ impl Dice {
         Command::Patch { request, resource, limit: "l1", change, condition }
     }
 
+    /// Repeats the last put of a budget, with each limit under the other name.
+    fn rename_limits(&mut self, resource: &'static str) -> Command {
+        let Some(mut spec) = self.puts.get(resource).cloned() else { return Command::Tick };
+        let other = |name| if name == LIMITS[0] { LIMITS[1] } else { LIMITS[0] };
+        spec.limits = spec.limits.into_iter().map(|(name, limit)| (other(name), limit)).collect();
+        self.puts.insert(resource, spec.clone());
+        Command::Put { request: self.request(), resource, spec, condition: Condition::Any }
+    }
+
     fn budget_command(&mut self) -> Command {
         let (request, resource) = (self.request(), self.pick(&["team", "t:a", "t:default"]));
         let defined = self.pick(&["team", "team", "*tenants", "*tenants", "*special", "t:a"]);
+        if self.level >= ratequeue_limiter::LEVEL_EDITS && self.one_in(6) {
+            return self.rename_limits(defined);
+        }
         match self.rng.random_range(0..if self.features.lanes { 12 } else { 22 }) {
             0..4 => self.put(defined, Condition::Any),
             4..8 => self.patch(defined),

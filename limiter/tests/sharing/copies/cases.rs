@@ -325,3 +325,21 @@ fn the_excess_of_a_lease_that_spans_a_reset_counts_in_the_new_period() {
     // The new minute counts the usage of 90, less the 10 that were charged to the old one.
     assert_eq!(world.used("acme"), 80);
 }
+
+#[test]
+fn a_renamed_limit_keeps_its_usage_in_every_region() {
+    let mut world = monthly_world();
+    world.acquire(EU, "acme", 30).unwrap();
+    world.exchange_reports();
+    // One region reports under the old name. The other learns the new one before it reports.
+    world.acquire(EU, "acme", 20).unwrap();
+    world.acquire(US, "acme", 10).unwrap();
+    let mut renamed = budget_spec(CAP, CalendarPeriod::Month);
+    let limit = renamed.limits.remove(&units()).unwrap();
+    renamed.limits.insert(ratequeue_limiter::LimitName::new("monthly").unwrap(), limit);
+    world.redefine("tenant:*", &renamed);
+    world.acquire(US, "acme", 5).unwrap();
+
+    world.exchange_reports();
+    world.take_exactly(EU, CAP - 65);
+}

@@ -27,6 +27,12 @@ impl World {
         self.apply_in_region(0, Command::SyncBudgets(self.build_sync(EU))).unwrap();
     }
 
+    /// Lets the global leader's clock jump two months ahead.
+    fn jump(&mut self) {
+        self.begin_period(self.period_number() + 2 * 31 * 86_400);
+        self.catch_up_all();
+    }
+
     /// Applies the open report of region 0 in the global group, and on every replica.
     fn deliver_report(&mut self) {
         self.commit(Command::ChargeBudgets(self.report(0).unwrap())).unwrap();
@@ -149,4 +155,49 @@ fn a_node_can_tell_that_it_is_cut_off_alone() {
     // The next report stays open, so the whole region is cut off.
     world.advance_ms(caps::PERIOD_OVERDUE_MS + 1);
     assert!(!is_alone(&world));
+}
+
+#[test]
+fn every_charge_returns_with_its_month_after_the_global_clock_was_ahead() {
+    for seed in 0..200 {
+        let (mut rng, mut world) = (StdRng::seed_from_u64(seed), World::new(CalendarPeriod::Month));
+        let mut spent = 0;
+        // The jump and the return each find charges in every stage of being reported.
+        for phase in 0..3 {
+            match phase {
+                1 => world.jump(),
+                2 => world.begin_period(world.period_number()),
+                _ => {}
+            }
+            for _ in 0..rng.random_range(1..10) {
+                match rng.random_range(0..7) {
+                    0..3 => {
+                        world.acquire([EU, US][rng.random_range(0..2)], "acme", 3).unwrap();
+                        spent += 3;
+                    }
+                    3 | 4 => world.sync(),
+                    5 if world.report(0).is_some() => world.deliver_report(),
+                    5 => world.restart(0),
+                    _ => _ = world.exchange_reports(),
+                }
+            }
+        }
+        world.exchange_reports();
+        assert_eq!(world.used("acme"), spent, "seed {seed}");
+        world.take_exactly(US, CAP - spent);
+        world.exchange_reports();
+
+        world.advance_ms(CalendarPeriod::Month.length_ms());
+        world.catch_up_all();
+        world.take_exactly(EU, CAP);
+    }
+}
+
+#[test]
+fn a_copy_that_is_cut_off_with_a_wrong_clock_keeps_its_unreported_charges() {
+    let mut world = World::new(CalendarPeriod::Month);
+    world.acquire(EU, "acme", 20).unwrap();
+    world.acquire_ahead(YEAR_MS, 30);
+    world.exchange_reports();
+    assert_eq!(world.used("acme"), 50);
 }

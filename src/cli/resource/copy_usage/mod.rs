@@ -14,12 +14,10 @@ use futures::{StreamExt, stream};
 use self::names::{Mapping, name_or_pattern};
 use super::print_changes;
 use crate::cli::completions::resource_names;
-use crate::cli::messages::server_warning;
 use crate::cli::output::{Failures, print};
 use crate::cli::progress::Progress;
-use crate::cli::{REQUEST_TIMEOUT, Server};
+use crate::cli::{REQUEST_TIMEOUT, Server, resource_name};
 use crate::exit::{Exit, Failed};
-use crate::service::warnings::NEW_INSTANCE;
 
 /// Maximum number of names in progress. The leader commits their changes in shared log entries.
 const CONCURRENCY: usize = 64;
@@ -27,15 +25,16 @@ const CONCURRENCY: usize = 64;
 const EXAMPLES: &str = "\
 Examples:
   ratequeue resource copy-usage partner partner-us
-  ratequeue resource copy-usage 'tenant:*' 'cap:*' --dry-run";
+  ratequeue resource copy-usage 'tenant:*' 'cap:*' --dry-run
+  ratequeue resource copy-usage 'tenant:*' 'cap:*' --plan pro=pro-global";
 
-/// Copy usage, overrides and pauses to other names
+/// Copy usage, plans, overrides and pauses to other names
 ///
 /// Use it to move a resource, or all instances of a template, to another placement. Create the new
-/// resource or template first. An override is copied with the placement and `regional_copies` of the
-/// new template, unless the new name has its own definition. Each rate limit then gets the usage of
-/// the old limit with its name, up to its quota, unless it has more already. Nothing is added, so you
-/// can run the command again. The usage of lanes is not copied.
+/// resource or template first. A name's plan and own fields are copied, except `regional_copies`,
+/// unless the new name has its own definition. Each rate limit then gets the usage of
+/// the old limit with its name, unless it has more already. Only spend is copied beyond the quota.
+/// Nothing is added, so you can run the command again. The usage of lanes is not copied.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct CopyUsage {
@@ -45,11 +44,20 @@ pub struct CopyUsage {
     /// Resource name, or the prefix that replaces that of OLD, followed by *
     #[arg(value_parser = name_or_pattern, add = resource_names())]
     new: String,
+    /// Give the members of a plan another plan, because a plan serves only its own placement
+    /// (repeatable)
+    #[arg(long, value_parser = parse_plans, value_name = "OLD=NEW")]
+    plan: Vec<(String, String)>,
     /// Show the changes without making them
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     server: Server,
+}
+
+fn parse_plans(text: &str) -> Result<(String, String), String> {
+    let (old, new) = text.split_once('=').ok_or("expected OLD=NEW, such as pro=pro-global")?;
+    Ok((resource_name(old)?, resource_name(new)?))
 }
 
 impl CopyUsage {
@@ -58,15 +66,9 @@ impl CopyUsage {
         // The quick failover of other commands would mistake a node that is busy with these
         // requests for a dead one.
         let client = self.server.access.client(self.server.url(), REQUEST_TIMEOUT)?;
-        // Creating instances is this command's purpose.
-        let client = client.with_warning_handler(|warning| {
-            if !warning.ends_with(NEW_INSTANCE) {
-                server_warning(warning);
-            }
-        });
         let pairs = mapping.pairs(&client).await?;
 
-        let copy = async |pair| (pair, step::copy(&client, pair, self.dry_run).await);
+        let copy = async |pair| (pair, step::copy(&client, pair, &self.plan, self.dry_run).await);
         let mut results = stream::iter(&pairs).map(copy).buffered(CONCURRENCY);
         let (would, action) =
             if self.dry_run { ("would be ", "checked") } else { ("", "processed") };

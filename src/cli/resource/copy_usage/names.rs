@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ratequeue_api::caps::PAGE_ITEMS_MAX;
 use ratequeue_api::client::Client;
 use ratequeue_api::key::KeyAction;
-use ratequeue_api::{ErrorCode, ResourceDetail, TemplateDetail};
+use ratequeue_api::{ErrorCode, ResourceView, TemplateView};
 use ratequeue_limiter::NamePattern;
 
 use super::step::{self, Pair};
@@ -52,14 +52,15 @@ impl<'a> Mapping<'a> {
                 }
                 step::usage(client, new).await?.ok_or_else(|| step::no_target(new))?;
                 // An instance that is not in use does not exist, and has nothing to copy.
-                let found = client.resource_as(old).await.map_err(failed)?;
-                let idle = || ResourceDetail::default();
+                let found = client.resource(old).await.map_err(failed)?;
+                let idle = || ResourceView::default();
                 Ok(vec![Pair::new(old, new.to_owned(), &found.unwrap_or_else(idle))])
             }
             Self::Prefixes { old, new } => {
                 check_key(client, old, new).await?;
                 let (templates, _) = inventory::templates(client).await.map_err(failed)?;
-                let home = templates.iter().find(|it| old.starts_with(prefix_of(it)));
+                let home =
+                    templates.iter().find(|it| prefix_of(it).is_some_and(|it| old.starts_with(it)));
                 let pairs = list(client, old, new, home).await?;
                 if home.is_some() {
                     check_template(client, new).await?;
@@ -75,8 +76,8 @@ impl<'a> Mapping<'a> {
     }
 }
 
-fn prefix_of(template: &TemplateDetail) -> &str {
-    template.pattern.trim_end_matches('*')
+fn prefix_of(template: &TemplateView) -> Option<&str> {
+    Some(template.pattern.as_ref()?.trim_end_matches('*'))
 }
 
 /// A list silently omits what the API key may not read, so the key must cover both patterns.
@@ -102,17 +103,12 @@ async fn list(
     client: &Client,
     old: &str,
     new: &str,
-    home: Option<&TemplateDetail>,
+    home: Option<&TemplateView>,
 ) -> Result<Vec<Pair>, Failed> {
     let (mut pairs, mut cursor) = (Vec::new(), None);
     loop {
         let page = client
-            .resources_matching::<ResourceDetail>(
-                Some(old),
-                None,
-                PAGE_ITEMS_MAX,
-                cursor.as_deref(),
-            )
+            .resources_matching(Some(old), None, PAGE_ITEMS_MAX, cursor.as_deref())
             .await
             .map_err(failed)?;
         let mut missing = BTreeSet::from_iter(page.unreachable);
@@ -140,15 +136,16 @@ async fn check_template(client: &Client, new: &str) -> Result<(), Failed> {
 
 /// Checks that each template with a longer prefix than `old` has a counterpart, and returns true if
 /// there is one. The tenants of `tenant:pro:*` would otherwise get the cap of `cap:*`.
-fn check_nested(templates: &[TemplateDetail], old: &str, new: &str) -> Result<bool, Failed> {
+fn check_nested(templates: &[TemplateView], old: &str, new: &str) -> Result<bool, Failed> {
     let mut has_nested = false;
     for template in templates {
-        let rest = template.pattern.strip_prefix(old).filter(|rest| *rest != "*");
+        let Some(pattern) = &template.pattern else { continue };
+        let rest = pattern.strip_prefix(old).filter(|rest| *rest != "*");
         let Some(wanted) = rest.map(|rest| format!("{new}{rest}")) else { continue };
-        if templates.iter().all(|it| it.pattern != wanted) {
+        if templates.iter().all(|it| it.pattern.as_ref() != Some(&wanted)) {
             let text = format!(
-                "the template {} gives {} its own limits. First create a template for {wanted}",
-                template.name, template.pattern
+                "the template {} gives {pattern} its own limits. First create a template for {wanted}",
+                template.name
             );
             return Err(Failed::new(Exit::Refused, text));
         }

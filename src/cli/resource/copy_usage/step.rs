@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ratequeue_api::client::Client;
-use ratequeue_api::usage::Usage;
-use ratequeue_api::{ErrorCode, Pause, ResourceDetail};
-use ratequeue_limiter::ResourceName;
+use ratequeue_api::client::{Client, ClientError};
+use ratequeue_api::usage::{Usage, UsageUpdate};
+use ratequeue_api::{ErrorCode, Pause, Resource, ResourcePatch, ResourceView};
+use ratequeue_limiter::caps::LOAD_MAX;
+use ratequeue_limiter::{Definition, ResourceName, SPEND};
 
 use crate::cli::failed;
 use crate::cli::output::warn;
 use crate::cli::resource::inventory::config_of;
-use crate::cli::resource::{describe_pause, spend};
+use crate::cli::resource::target::EditFlags;
+use crate::cli::resource::{describe_pause, own, spend};
 use crate::exit::{Exit, Failed};
 use crate::http::validate;
 
@@ -32,7 +34,7 @@ pub struct Pair {
 }
 
 impl Pair {
-    pub fn new(old: &str, new: String, listed: &ResourceDetail) -> Self {
+    pub fn new(old: &str, new: String, listed: &ResourceView) -> Self {
         let slots = listed.limits.iter().filter(|(_, limit)| limit.kind == "concurrency");
         Self {
             old: old.to_owned(),
@@ -50,8 +52,14 @@ struct Gauge {
     most: u64,
 }
 
-/// Copies a name, and describes the changes. A dry run only describes them.
-pub async fn copy(client: &Client, pair: &Pair, dry_run: bool) -> Result<Vec<String>, Failed> {
+/// Copies a name, and describes the changes. A dry run only describes them. `plans` has the old and
+/// the new name of each plan that is replaced.
+pub async fn copy(
+    client: &Client,
+    pair: &Pair,
+    plans: &[(String, String)],
+    dry_run: bool,
+) -> Result<Vec<String>, Failed> {
     ResourceName::new(&pair.new)
         .map_err(|bad| Failed::new(Exit::Refused, format!("cannot become {}: {bad}", pair.new)))?;
     let mut step = Step { client, pair, dry_run, planned: None, changes: Vec::new() };
@@ -62,7 +70,9 @@ pub async fn copy(client: &Client, pair: &Pair, dry_run: bool) -> Result<Vec<Str
     {
         let new = definition(client, &pair.new).await?;
         if old.template.is_none() {
-            overridden = step.copy_override(&old, new.as_ref()).await;
+            let replaced = plans.iter().find(|(plan, _)| old.plan.as_ref() == Some(plan));
+            let plan = replaced.map(|(_, plan)| plan).or(old.plan.as_ref());
+            overridden = step.copy_override(&old, new.as_ref(), plan).await;
         }
         if let Some(pause) = &old.paused {
             step.copy_pause(pause, new.and_then(|new| new.paused)).await?;
@@ -77,15 +87,16 @@ struct Step<'a> {
     pair: &'a Pair,
     dry_run: bool,
     /// In a dry run: the override that the new name would have by now.
-    planned: Option<ResourceDetail>,
+    planned: Option<ResourceView>,
     changes: Vec<String>,
 }
 
 impl Step<'_> {
     async fn copy_override(
         &mut self,
-        old: &ResourceDetail,
-        new: Option<&ResourceDetail>,
+        old: &ResourceView,
+        new: Option<&ResourceView>,
+        plan: Option<&String>,
     ) -> Result<(), Failed> {
         let name = &self.pair.new;
         if let Some(own) = new.filter(|new| new.template.is_none()) {
@@ -97,24 +108,63 @@ impl Step<'_> {
             }
             return Ok(());
         }
-        let refused = |why: String| Failed::new(Exit::Refused, why);
-        let unknown = || refused("has settings that this version cannot copy".to_owned());
-        let mut config = config_of(old).ok_or_else(unknown)?;
-        // The usage of a name has the setting of its template, and the node chooses its placement.
-        let has_copies = self.new_usage().await?.regional_copies;
-        (config.placement, config.regional_copies) = (None, has_copies.then_some(true));
-        validate::resource(name, &config).map_err(|problem| {
-            let remedy = format!("Change the override, or create {name} yourself, and copy again");
-            refused(format!("cannot become {name}: {} {remedy}", problem.detail))
-        })?;
-
-        if self.dry_run {
-            self.planned = Some(old.clone());
-        } else {
-            self.client.put_resource_as::<ResourceDetail>(name, &config).await.map_err(failed)?;
-        }
-        self.changes.push("override".to_owned());
+        let config = self.own_fields(old, plan).await?;
+        let options = EditFlags { dry_run: self.dry_run, discard_usage: false }.options();
+        let copied = self.client.put_resource_with(name, &config, options).await.map_err(failed)?;
+        self.changes.extend(plan.map(|plan| format!("plan {plan}")));
+        self.changes
+            .extend((plan.is_none() || !copied.own.is_empty()).then(|| "override".to_owned()));
+        self.planned = self.dry_run.then_some(copied);
         Ok(())
+    }
+
+    /// Returns the definition that has the own fields of `old`, over the template and the plan of the
+    /// new name.
+    async fn own_fields(
+        &self,
+        old: &ResourceView,
+        plan: Option<&String>,
+    ) -> Result<Resource, Failed> {
+        let name = &self.pair.new;
+        let refused = |why: &str, remedy: &str| {
+            Failed::new(
+                Exit::Refused,
+                format!("cannot become {name}: {why} {remedy}, and copy again"),
+            )
+        };
+        let by_hand = format!("Change the override, or create {name} yourself");
+        let unknown = || refused("it has settings that this version does not know.", &by_hand);
+
+        let mut patch = ResourcePatch::default();
+        patch.plan = plan.cloned().map(Some);
+        let options = EditFlags { dry_run: true, discard_usage: true }.options();
+        let inherited = match self.client.patch_resource_with(name, &patch, options).await {
+            Err(ClientError::Problem(it)) if it.code == ErrorCode::InvalidResource => {
+                return Err(refused(
+                    &it.detail,
+                    "Name a plan of its placement with --plan OLD=NEW",
+                ));
+            }
+            inherited => inherited.map_err(failed)?,
+        };
+        let inherited =
+            config_of(&inherited).as_ref().and_then(validate::spec).ok_or_else(unknown)?;
+
+        let mut config = config_of(old).ok_or_else(unknown)?;
+        config.own.iter_mut().for_each(|own| own.retain(|path| path != "regional_copies"));
+        let copy = validate::resolved(&config, &[Definition::from(&inherited)]);
+        let copy = copy.map_err(|problem| refused(&problem.detail, &by_hand))?;
+        let mut config = config_of(&copy).ok_or_else(unknown)?;
+        (config.placement, config.plan) = (None, plan.cloned());
+        // An override may predate the rule that requires this price. Its bills stay the same.
+        if copy.own.iter().any(|path| own::covers("prices", path))
+            && let Some(prices) = config.prices.as_mut().filter(|it| it.contains_key("output"))
+            && let Some(input) = prices.get("input").copied()
+        {
+            prices.entry("cache_read".to_owned()).or_insert(input);
+        }
+        spend::spell_small(&mut config, |_| true);
+        Ok(config)
     }
 
     async fn copy_pause(&mut self, old: &Pause, new: Option<Pause>) -> Result<(), Failed> {
@@ -145,7 +195,13 @@ impl Step<'_> {
         let (raised, changes): (Vec<_>, Vec<_>) = raises(&old, &gauges).unzip();
         self.changes.extend(changes);
         if !self.dry_run && !raised.is_empty() {
-            self.client.set_usage(&self.pair.new, None, raised).await.map_err(failed)?;
+            let mut update = UsageUpdate::default();
+            update.used.extend(raised);
+            spend::spell_small(&mut update, |path| {
+                let limit = path.strip_prefix("used.").and_then(|name| old.limits.get(name));
+                limit.is_some_and(|limit| limit.counts_spend)
+            });
+            self.client.update_usage(&self.pair.new, &update).await.map_err(failed)?;
         }
         Ok(())
     }
@@ -168,15 +224,25 @@ impl Step<'_> {
     async fn gauges(&self) -> Result<BTreeMap<String, Gauge>, Failed> {
         let current = self.new_usage().await?.limits;
         let used = |name: &String| current.get(name).map_or(0, |limit| limit.used);
-        let gauge = |name: &String, most| (name.clone(), Gauge { used: used(name), most });
+        // Spend counts in full, also beyond its quota.
+        let gauge = |name: &String, is_spend: bool, most| {
+            (name.clone(), Gauge { used: used(name), most: if is_spend { LOAD_MAX } else { most } })
+        };
         Ok(match &self.planned {
-            Some(ResourceDetail { limits, .. }) => limits
+            Some(ResourceView { limits, .. }) => limits
                 .iter()
-                .map(|(name, it)| gauge(name, it.quota.max(it.burst.unwrap_or(0))))
+                .map(|(name, it)| {
+                    gauge(
+                        name,
+                        it.cost.as_deref() == Some(SPEND),
+                        it.quota.max(it.burst.unwrap_or(0)),
+                    )
+                })
                 .collect(),
-            None => {
-                current.iter().map(|(name, it)| gauge(name, it.quota.max(it.capacity))).collect()
-            }
+            None => current
+                .iter()
+                .map(|(name, it)| gauge(name, it.counts_spend, it.quota.max(it.capacity)))
+                .collect(),
         })
     }
 
@@ -203,8 +269,8 @@ fn raises<'a>(
     })
 }
 
-async fn definition(client: &Client, name: &str) -> Result<Option<ResourceDetail>, Failed> {
-    client.resource_as(name).await.map_err(failed)
+async fn definition(client: &Client, name: &str) -> Result<Option<ResourceView>, Failed> {
+    client.resource(name).await.map_err(failed)
 }
 
 /// Reads the usage of a name, unless it has neither a resource nor a template.

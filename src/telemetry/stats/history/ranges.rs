@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use ratequeue_api::detail::ResourceSeriesDetail;
 use ratequeue_api::series::ResourceSeries;
 use ratequeue_limiter::{NamePattern, ResourceName, caps};
 
@@ -105,7 +104,7 @@ impl SortBy {
 pub struct RankedSeries {
     pub rank: Reverse<u64>,
     pub name: ResourceName,
-    pub series: ResourceSeriesDetail,
+    pub series: ResourceSeries,
 }
 
 // Chunks are copied under the lock, one series at a time, and decoded outside it.
@@ -170,7 +169,7 @@ impl Stats {
 
     /// Returns the total of these groups. It has the gaps of the first group that is in use, so that
     /// the zeros of an unused group do not fill them.
-    pub fn total(&self, groups: &[&str], query: &RangeQuery, end: u64) -> ResourceSeriesDetail {
+    pub fn total(&self, groups: &[&str], query: &RangeQuery, end: u64) -> ResourceSeries {
         let numbers = query.numbers(end);
         let readable = groups.iter().filter(|_| query.readable.is_none());
         let copies = readable.map(|group| {
@@ -206,24 +205,23 @@ fn fill_absences(buckets: &mut [Option<Bucket>], total: &[Option<Bucket>]) {
     }
 }
 
-fn render(query: &RangeQuery, buckets: &[Option<Bucket>]) -> ResourceSeriesDetail {
+fn render(query: &RangeQuery, buckets: &[Option<Bucket>]) -> ResourceSeries {
     let wide = |column: Column| buckets.iter().map(move |bucket| Some(bucket.as_ref()?[column]));
     let narrow = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
     let column = |column| wide(column).map(|value| value.map(narrow)).collect();
     let wait = |column| wide(column).map(|value| value?.checked_sub(1).map(narrow)).collect();
 
-    let mut detail = ResourceSeriesDetail::from(ResourceSeries {
-        group: None,
-        queue_depth: column(Column::QueueDepth),
-        held: column(Column::Held),
-        granted: column(Column::Granted),
-        released: column(Column::Released),
-        rejected: column(Column::Rejected),
-        expired: column(Column::Expired),
-        wait_p50_ms: wait(Column::WaitP50),
-        wait_p99_ms: wait(Column::WaitP99),
-        utilization: by_limit(query.tier, buckets, |fill| f64::from(fill.of_capacity) / 1_000.0),
-    });
+    let mut detail = ResourceSeries::default();
+    detail.queue_depth = column(Column::QueueDepth);
+    detail.held = column(Column::Held);
+    detail.granted = column(Column::Granted);
+    detail.released = column(Column::Released);
+    detail.rejected = column(Column::Rejected);
+    detail.expired = column(Column::Expired);
+    detail.wait_p50_ms = wait(Column::WaitP50);
+    detail.wait_p99_ms = wait(Column::WaitP99);
+    detail.utilization =
+        by_limit(query.tier, buckets, |fill| f64::from(fill.of_capacity) / 1_000.0);
     detail.quota_utilization =
         by_limit(query.tier, buckets, |fill| f64::from(fill.of_quota) / 1_000.0);
     detail.timed_out = column(Column::TimedOut);

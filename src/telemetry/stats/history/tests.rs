@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use ratequeue_api::detail::ResourceSeriesDetail;
+use ratequeue_api::series::ResourceSeries;
 use ratequeue_limiter::{Cost, LimitName, LimitUsage, NamePattern, ResourceName, ResourceUsage};
 
 use super::files::Files;
@@ -86,7 +86,7 @@ impl Process {
         self.files.save(&self.stats, &[GROUP.to_owned()], 0).unwrap();
     }
 
-    fn series(&self, tier: Tier) -> ResourceSeriesDetail {
+    fn series(&self, tier: Tier) -> ResourceSeries {
         let (query, end) = (query(tier, SortBy::Name, &["r"]), self.stats.range_end(tier));
         self.stats.range(GROUP, &query, end).pop().map(|one| one.series).unwrap_or_default()
     }

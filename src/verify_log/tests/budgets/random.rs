@@ -1,7 +1,9 @@
 //! Random histories of the real limiter with budgets and prices. The verifier must find no breach.
 
-use rand::seq::IndexedRandom;
-use ratequeue_limiter::{Basis, Call, DeleteResource, Detach, LaneKey, LaneSpec, SetUsage};
+use rand::seq::{IndexedRandom, SliceRandom};
+use ratequeue_limiter::{
+    Basis, Call, Change, DeleteResource, Detach, LaneKey, LaneSpec, Patch, SetUsage,
+};
 
 use super::*;
 use crate::verify_log::tests::pace::assert_frequent;
@@ -18,6 +20,8 @@ struct History {
     group: Group,
     random: StdRng,
     day: i64,
+    /// True if definitions change by the edits of feature level 10.
+    has_edits: bool,
 }
 
 impl History {
@@ -67,7 +71,36 @@ impl History {
                     .insert(name(limit), self.random_limit(&["spend", "one", "load", "input"]));
             }
         }
-        self.group.define(target, spec)
+        if self.has_edits {
+            self.group.edit(target, edits::put(target, &spec))
+        } else {
+            self.group.define(target, spec)
+        }
+    }
+
+    /// Returns an edit that makes an override, changes a plan or its members, or renames limits.
+    fn random_edit(&mut self) -> Command {
+        let target = self.pick(&[&BUDGETS[..], &MODELS, &DEFINITIONS, &["pro!"]].concat());
+        let change = match self.random.random_range(0..6) {
+            0 => return self.define("pro!"),
+            1 => {
+                let plan = self.pick(&[Patch::Set(resource("pro!")), Patch::Reset]);
+                let member = self.pick(&BUDGETS);
+                return self.group.edit(member, edits::set_plan(plan));
+            }
+            2 => Change::Delete { force: true },
+            3 => edits::set_quota(self.random.random_range(10..200)),
+            _ => {
+                let Some(view) = self.group.state.resource(&resource(target)) else {
+                    return Command::Tick;
+                };
+                let mut names = ["cap", "second", "third"].map(name);
+                names.shuffle(&mut self.random);
+                let limits = names.into_iter().zip(view.spec.limits.values().cloned()).collect();
+                edits::put(target, &ResourceSpec { limits, ..(*view.spec).clone() })
+            }
+        };
+        self.group.edit(target, change)
     }
 
     /// Returns a scalar load or a map of dimensions, with fewer than `max_units` in each part.
@@ -144,6 +177,9 @@ impl History {
 
     /// Returns a delete, a change of usage, a pause, the start of a day, or a put.
     fn random_admin_command(&mut self) -> Command {
+        if self.has_edits && self.random.random_bool(0.5) {
+            return self.random_edit();
+        }
         let (request, defined) = (self.group.next_request_id(), self.pick(&DEFINITIONS));
         let target = self.pick(&[&BUDGETS[..], &MODELS].concat());
         match self.random.random_range(0..12) {
@@ -173,8 +209,9 @@ impl History {
                 Command::Pause(Pause { request, resource: resource(target), for_ms, reason: None })
             }
             3..6 => {
-                self.day += self.pick(&[0, 1]);
-                begin_day(self.day)
+                // A wrong clock reports a later day, and the next report returns from it.
+                self.day += self.pick(&[0, 0, 1]);
+                begin_day(self.day + self.pick(&[0, 0, 1, 9]))
             }
             _ => self.define(defined),
         }
@@ -183,7 +220,8 @@ impl History {
 
 /// Runs one random history, asserts that it has no breach, and returns its decisions.
 fn run(seed: u64) -> Vec<Decision> {
-    let mut history = History { group: Group::new(), random: StdRng::seed_from_u64(seed), day: 0 };
+    let (random, has_edits) = (StdRng::seed_from_u64(seed), seed % 2 == 1);
+    let mut history = History { group: Group::new(), random, day: 0, has_edits };
     // Define everything except the override `tenant:a`, which a later put may create.
     let puts = DEFINITIONS[..5].iter().map(|name| history.define(name)).collect();
     let mut decisions = history.group.apply(0, puts);
@@ -211,7 +249,7 @@ fn run(seed: u64) -> Vec<Decision> {
 
 #[test]
 fn random_histories_with_budgets_have_no_breach() {
-    let decisions: Vec<_> = (0..24).flat_map(run).collect();
+    let decisions: Vec<_> = (0..32).flat_map(run).collect();
     // Check the coverage: each of these must occur at least ten times in the decisions.
     assert_frequent(&decisions, &["budget_charged", "budget_corrected", "over_budget", "spend"]);
     assert_frequent(&decisions, &["rejected", "lapsed", "expired", "usage_set", "deleted"]);

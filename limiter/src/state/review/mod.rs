@@ -1,0 +1,353 @@
+//! Decides whether an edit may take effect, and computes its result, without changing anything.
+//!
+//! The same code serves the log entry of an edit and a dry run. [`State::review`] handles the edited
+//! name. An edit of a template also reaches instances and followers, which
+//! [`State::continue_review`] examines in pieces: none may become invalid, or lose lasting usage.
+//!
+//! A log entry examines only a few names. If there are more, it is rejected as unreviewed. The node
+//! then examines them outside the log, and proposes the edit again with [`Review::edits`]. That entry
+//! examines only the definitions that have been edited since.
+
+mod reach;
+mod scope;
+mod templates;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use crate::caps;
+use crate::collections::hash::stored_of;
+use crate::model::condition::Condition;
+use crate::model::definition::{Definition, Entries};
+use crate::model::edit::{Change, Edit, Loss, Omitted};
+use crate::model::name::{LimitName, NamePattern, ResourceName};
+use crate::model::numbers::Bounds;
+use crate::model::outcome::{Refusal, ResourceView};
+use crate::model::patch::Patch;
+use crate::model::spec::{InvalidResource, ResourceSpec};
+use crate::state::State;
+use crate::state::resource::ResourceRecord;
+use crate::state::templates::Own;
+
+pub(crate) use reach::{Reach, Successor};
+
+/// An edit whose own name has been checked.
+#[derive(Debug)]
+pub struct Review {
+    /// The number of the group's edits when the review began.
+    pub edits: u64,
+    /// The definition after a put or patch.
+    pub result: Option<ResourceView>,
+    /// True if the name gets its first definition.
+    pub creates: bool,
+    /// The own fields after a put or patch, unless they stay as they are.
+    pub(crate) own: Option<Own>,
+    /// For a template: the names that the edit reaches.
+    pub(crate) reach: Option<Reach>,
+}
+
+/// The limits whose usage an edit may discard.
+#[derive(Debug, Clone)]
+enum Discards {
+    All,
+    Only(Vec<LimitName>),
+}
+
+impl State {
+    /// Checks an edit against the definition and the usage of its own name.
+    ///
+    /// # Errors
+    /// The refusal that the edit would get.
+    pub fn review(&self, edit: &Edit) -> Result<Review, Refusal> {
+        let found = self.find_current(&edit.resource).map(|(_, record)| record);
+        let found = found.as_deref();
+        let pattern = edit.change.pattern().or(found.and_then(ResourceRecord::pattern));
+        let above = match (edit.resource.is_template(), pattern) {
+            (true, None) => None,
+            (_, pattern) => self.template_above(&edit.resource, pattern).map(|it| &*it.record),
+        };
+        let discards = match edit.discard_usage {
+            true => Discards::All,
+            false => Discards::Only(edit.change.removed_limits()),
+        };
+        check_precondition(edit, found, above)?;
+        if let Change::Put { pattern, .. } = &edit.change {
+            let id = found.and_then(|_| self.find_resource(&edit.resource));
+            self.check_pattern(id, &edit.resource, pattern.as_ref())?;
+        }
+
+        let mut review = match found.filter(|_| matches!(edit.change, Change::Delete { .. })) {
+            Some(record) => self.review_delete(edit, record, above, &discards)?,
+            None => self.review_definition(edit, found, above, pattern, &discards)?,
+        };
+        if edit.resource.is_template() && (review.own.is_some() || review.result.is_none()) {
+            self.check_template_changes()?;
+            review.reach = Some(self.reach_of(edit, pattern, &review, discards)?);
+        }
+        Ok(review)
+    }
+
+    fn review_delete(
+        &self,
+        edit: &Edit,
+        record: &ResourceRecord,
+        above: Option<&ResourceRecord>,
+        discards: &Discards,
+    ) -> Result<Review, Refusal> {
+        // Without a template to take over, nothing is granted that could escape a budget.
+        if let Some(above) = above {
+            edit.check_scope(&record.spec, &above.spec)?;
+        }
+        let is_forced = edit.change == Change::Delete { force: true };
+        if above.is_none() && !is_forced && record.pattern().is_some_and(|it| self.is_in_use(it)) {
+            return Err(Refusal::TemplateInUse);
+        }
+        if let Some(above) = above.filter(|_| !edit.resource.is_template()) {
+            let after = record.instance().is_none().then_some(&*above.spec);
+            self.check_loss(record, after, discards)?;
+        }
+        let edits = self.records.meta.edits.last;
+        Ok(Review { edits, result: None, creates: false, own: None, reach: None })
+    }
+
+    fn review_definition(
+        &self,
+        edit: &Edit,
+        found: Option<&ResourceRecord>,
+        above: Option<&ResourceRecord>,
+        pattern: Option<&NamePattern>,
+        discards: &Discards,
+    ) -> Result<Review, Refusal> {
+        let (own, spec) = self.edited(edit, found, above)?;
+        edit.check_scope(found.or(above).map_or(&Arc::default(), |it| &it.spec), &spec)?;
+        self.check_calendars(&spec).map_err(Refusal::InvalidResource)?;
+        if let Some(record) = found {
+            self.check_loss(record, Some(&spec), discards)?;
+        }
+
+        let defined = found.filter(|record| record.instance().is_none());
+        // A patch of a spec from below level 10 confirms its fields, and attaches it to its template.
+        let attaches = own.above.is_some() && matches!(edit.change, Change::Patch { .. });
+        let is_same = defined.filter(|it| !attaches || it.own().is_some()).is_some_and(|record| {
+            let plan = record.own().and_then(|own| own.plan.as_ref());
+            (&*record.spec, plan) == (&spec, own.plan.as_ref())
+                && record.definition().paths() == own.definition.paths()
+        });
+        let result = match defined.filter(|_| is_same) {
+            Some(record) => record.view(self.now()),
+            None => ResourceView {
+                name: edit.resource.clone(),
+                spec: Arc::new(spec),
+                version: self.next_version(&edit.resource, defined, &own),
+                effective_index: 0,
+                paused: found.and_then(|record| record.paused(self.now())),
+                template: None,
+                pattern: pattern.cloned(),
+                lineage: Some(own.lineage()),
+            },
+        };
+        let (edits, creates) = (self.records.meta.edits.last, defined.is_none());
+        let own = (!is_same).then_some(own);
+        Ok(Review { edits, result: Some(result), creates, own, reach: None })
+    }
+
+    /// The own fields and the spec after a put or patch.
+    fn edited(
+        &self,
+        edit: &Edit,
+        found: Option<&ResourceRecord>,
+        above: Option<&ResourceRecord>,
+    ) -> Result<(Own, ResourceSpec), Refusal> {
+        let (Change::Put { plan, .. } | Change::Patch { plan, .. }) = &edit.change else {
+            return Err(Refusal::ResourceNotFound);
+        };
+        let plan = match plan {
+            Patch::Keep => found.and_then(|record| record.own()?.plan.clone()),
+            Patch::Reset => None,
+            Patch::Set(plan) => Some(self.check_plan(edit, plan, above)?),
+        };
+        let mut own =
+            Own { above: above.and_then(ResourceRecord::as_above), plan, ..Own::default() };
+        let inherited = own.inherited(|template| self.full_definition(template));
+        let has_parent = own.above.is_some() || own.plan.is_some();
+
+        let before = found.map(ResourceRecord::definition).unwrap_or_default();
+        let definition = match &edit.change {
+            Change::Put { definition, omitted: Omitted::Kept, .. }
+                if !has_parent && definition.limits == Entries::default() =>
+            {
+                return Err(invalid("limits", format!("must have {} limits", Bounds::LIMITS)));
+            }
+            Change::Put { definition, omitted: Omitted::Kept, .. } => definition.put_over(&before),
+            Change::Put { definition, omitted: Omitted::Read { spec, is_edited }, .. }
+                if *is_edited || !has_parent =>
+            {
+                definition.pinned_to(spec, &inherited)
+            }
+            Change::Put { definition, .. } => definition.clone(),
+            Change::Patch { follow, .. } if !follow.is_empty() && !has_parent => {
+                return Err(invalid("follow", "needs a template or a plan to follow"));
+            }
+            Change::Patch { follow, patch, .. } => {
+                let patch =
+                    found.or(above).map_or(patch.clone(), |it| it.spec.keeping_bounds(patch));
+                before.patched(follow, &patch, &inherited).map_err(Refusal::InvalidResource)?
+            }
+            Change::Delete { .. } => Definition::default(),
+        };
+        own.definition = Arc::new(definition);
+        let spec = resolve(&own, &inherited).map_err(|bad| self.explain(bad, &own))?;
+        if let Some(record) = found.filter(|_| matches!(edit.change, Change::Patch { .. })) {
+            own.definition.check_pace(&record.spec, &spec).map_err(Refusal::InvalidResource)?;
+        }
+        Ok((own, spec))
+    }
+
+    fn check_plan(
+        &self,
+        edit: &Edit,
+        plan: &ResourceName,
+        above: Option<&ResourceRecord>,
+    ) -> Result<ResourceName, Refusal> {
+        if edit.resource.is_template() {
+            return Err(invalid("plan", "is only for resources"));
+        }
+        let bad = |why| Err(invalid("plan", format!("is {}, which {why}", plan.template_name())));
+        // A read of the member would show the settings of a template outside the key's scope.
+        let is_allowed = |it: &&ResourceRecord| {
+            plan.is_template() && it.pattern().is_none_or(|all| edit.may_reach(all.as_str()))
+        };
+        let Some(record) = self.template_named(plan).filter(is_allowed) else {
+            return bad("is no template of this placement");
+        };
+        let hides = |above: &ResourceRecord| {
+            (record.spec.budgets.is_empty() && !above.spec.budgets.is_empty())
+                || (record.spec.prices.is_empty() && !above.spec.prices.is_empty())
+        };
+        if record.own().is_none() && above.is_some_and(hides) {
+            return bad(
+                "was stored below feature level 10, and so would take away budgets or prices. Apply its file again first",
+            );
+        }
+        Ok(plan.clone())
+    }
+
+    /// Says where an invalid field comes from, if the name has inherited it.
+    fn explain(&self, mut bad: InvalidResource, own: &Own) -> Refusal {
+        let field = bad.field.split('.').next().unwrap_or_default();
+        let sets = |definition: &Definition| {
+            definition.paths().iter().any(|path| path.split('.').next() == Some(field))
+        };
+        let mut templates = own.plan.iter().chain(own.above.iter().map(|(name, _)| name));
+        if let Some(template) = templates.find(|name| sets(&self.full_definition(name)))
+            && !sets(&own.definition)
+        {
+            let template = template.template_name();
+            bad.allowed += &format!(
+                ". Give {field} a value, which may be empty: it now follows the template {template}"
+            );
+        }
+        Refusal::InvalidResource(bad)
+    }
+
+    fn next_version(
+        &self,
+        name: &ResourceName,
+        defined: Option<&ResourceRecord>,
+        own: &Own,
+    ) -> u64 {
+        if name.is_template() || own.above.is_some() {
+            return self.highest_version() + 1;
+        }
+        defined.map_or(self.records.meta.edits.deleted_version, |record| record.version) + 1
+    }
+
+    /// The highest version that any definition has had. O(resources) until the group's first edit.
+    pub(crate) fn highest_version(&self) -> u64 {
+        let edits = self.records.meta.edits;
+        if edits.last > 0 {
+            return edits.version;
+        }
+        self.records.resources.iter().map(|(_, record)| record.version).max().unwrap_or(0)
+    }
+
+    fn check_loss(
+        &self,
+        record: &ResourceRecord,
+        after: Option<&ResourceSpec>,
+        discards: &Discards,
+    ) -> Result<(), Refusal> {
+        self.loss(record, after, discards).map_or(Ok(()), |it| Err(Refusal::UsageLoss(it.into())))
+    }
+
+    /// The usage that a resource would lose under another spec, or without any if it is deleted.
+    fn loss(
+        &self,
+        record: &ResourceRecord,
+        after: Option<&ResourceSpec>,
+        discards: &Discards,
+    ) -> Option<Loss> {
+        let Discards::Only(removed) = discards else { return None };
+        let spec = after.map_or_else(Cow::default, Cow::Borrowed);
+        let lost = record.spec.lost_in(&spec, self.level());
+        let limits =
+            record.limits().filter(|it| lost.contains(it.name) && !removed.contains(it.name));
+        let usage = limits.map(|limit| {
+            let used = limit.counter.used(limit.spec.rule, self.now());
+            (limit.name.clone(), limit.spec.cost.clone(), used)
+        });
+        let usage: Vec<_> = usage.filter(|(.., used)| *used > 0).collect();
+        let is_paused = after.is_none()
+            && record.pause.as_ref().is_some_and(|pause| pause.manual_until > self.now());
+        let resource = record.name.clone();
+        (is_paused || !usage.is_empty()).then_some(Loss { resource, usage, is_paused, others: 0 })
+    }
+}
+
+/// An instance may be evicted at any time. So a put that only creates treats it as absent, and a
+/// patch treats it as present.
+fn check_precondition(
+    edit: &Edit,
+    found: Option<&ResourceRecord>,
+    above: Option<&ResourceRecord>,
+) -> Result<(), Refusal> {
+    let record = match &edit.change {
+        Change::Put { .. } if edit.condition == Condition::Absent => {
+            found.filter(|record| record.instance().is_none())
+        }
+        Change::Put { .. } => found,
+        Change::Patch { .. } => Some(found.or(above).ok_or(Refusal::ResourceNotFound)?),
+        Change::Delete { .. } => Some(found.ok_or(Refusal::ResourceNotFound)?),
+    };
+    edit.condition.check(record.map(|record| record.version))
+}
+
+/// Resolves own fields, and checks that they fit their record.
+fn resolve(own: &Own, inherited: &Definition) -> Result<ResourceSpec, InvalidResource> {
+    let full = own.definition.inheriting(inherited);
+    let spec = full.resolve()?;
+    let own_bytes = stored_of(&*own.definition).bytes as usize;
+    if own_bytes.max(stored_of(&full).bytes as usize) > caps::DEFINITION_BYTES_MAX {
+        return Err(InvalidResource::new("lanes", "has too many settings, counting removed ones"));
+    }
+    if spec.feedback.adaptive {
+        let counters = spec.limits.len() * caps::ADAPTIVE_LIMIT_BYTES;
+        if stored_of(&spec).bytes as usize + own_bytes + counters > caps::RESOURCE_BYTES_MAX {
+            let reason = "has too many settings for a resource with this many adaptive limits";
+            return Err(InvalidResource::new("lanes", reason));
+        }
+    }
+    Ok(spec)
+}
+
+fn invalid(field: &str, allowed: impl Into<String>) -> Refusal {
+    Refusal::InvalidResource(InvalidResource::new(field, allowed))
+}
+
+impl ResourceSpec {
+    /// A hash of all settings, which is the same on every node.
+    #[must_use]
+    pub fn checksum(&self) -> u64 {
+        stored_of(self).hash
+    }
+}

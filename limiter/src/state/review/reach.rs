@@ -1,0 +1,303 @@
+//! The templates, followers and instances that an edit of a template reaches.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use super::scope::check_member;
+use super::{Discards, Review, resolve};
+use crate::caps;
+use crate::collections::prefixes::under;
+use crate::model::condition::BudgetScope;
+use crate::model::definition::Definition;
+use crate::model::edit::{Edit, Loss};
+use crate::model::ids::ResourceId;
+use crate::model::name::{NamePattern, ResourceName};
+use crate::model::outcome::Refusal;
+use crate::model::spec::{InvalidResource, ResourceSpec};
+use crate::state::State;
+use crate::state::resource::ResourceRecord;
+use crate::state::templates::{Above, Own};
+
+/// The effects of an edit of a template, and the progress of their review.
+#[derive(Debug)]
+pub(crate) struct Reach {
+    pub template: ResourceName,
+    /// The templates that change, by name. A deleted one is not among them.
+    pub successors: BTreeMap<ResourceName, Successor>,
+    /// The prefix of the followers that may be affected.
+    prefix: String,
+    pattern: Option<NamePattern>,
+    /// For a deletion: the enclosing template, if any.
+    heir: Option<Above>,
+    /// True if an instance may lose something. Otherwise only followers are examined.
+    has_instances: bool,
+    discards: Discards,
+    scope: BudgetScope,
+    /// The last name that was examined.
+    after: Option<ResourceName>,
+    loss: Option<Loss>,
+    /// Recent followers with their new specs. The members of a plan mostly have the same own fields.
+    known: Vec<(Own, Arc<ResourceSpec>)>,
+}
+
+/// A template after an edit.
+#[derive(Debug)]
+pub(crate) struct Successor {
+    pub own: Own,
+    pub spec: Arc<ResourceSpec>,
+    /// Its definition with all that it inherits, before and after.
+    pub before: Option<Arc<Definition>>,
+    pub after: Arc<Definition>,
+}
+
+/// The size of [`Reach::known`].
+const KNOWN_MAX: usize = 8;
+
+impl Reach {
+    fn is_delete(&self) -> bool {
+        !self.successors.contains_key(&self.template)
+    }
+
+    /// The template that will be above a name or a prefix, in place of `above`.
+    fn above(&self, name: &str, above: Option<Above>) -> Option<Above> {
+        let own = Own { above, ..Own::default() };
+        match self.pattern.as_ref().filter(|pattern| own.yields_to(name, pattern)) {
+            Some(_) if self.is_delete() => self.heir.clone(),
+            Some(pattern) => Some((self.template.clone(), pattern.clone())),
+            None => own.above,
+        }
+    }
+
+    fn definition(&self, state: &State, template: &ResourceName) -> Arc<Definition> {
+        let changed = self.successors.get(template);
+        changed.map_or_else(|| state.full_definition(template), |it| it.after.clone())
+    }
+}
+
+impl State {
+    /// Computes the templates after an edit of one. O(templates under it).
+    pub(super) fn reach_of(
+        &self,
+        edit: &Edit,
+        pattern: Option<&NamePattern>,
+        review: &Review,
+        discards: Discards,
+    ) -> Result<Reach, Refusal> {
+        let (template, heir) = (&edit.resource, pattern.and_then(|it| self.heir_of(it)));
+        let mut reach = Reach {
+            template: template.clone(),
+            successors: BTreeMap::new(),
+            prefix: pattern.map(|it| it.prefix().to_owned()).unwrap_or_default(),
+            pattern: pattern.cloned(),
+            heir: heir.and_then(|heir| heir.as_above()),
+            has_instances: false,
+            discards,
+            scope: edit.attempt.scope.clone(),
+            after: None,
+            loss: None,
+            known: Vec::new(),
+        };
+        if let Some((own, result)) = review.own.as_ref().zip(review.result.as_ref()) {
+            let before = (!review.creates).then(|| self.full_definition(template));
+            let after =
+                Arc::new(own.definition.inheriting(&own.inherited(|it| self.full_definition(it))));
+            let successor =
+                Successor { own: own.clone(), spec: result.spec.clone(), before, after };
+            reach.successors.insert(template.clone(), successor);
+        }
+        let Some(pattern) = pattern else { return Ok(reach) };
+
+        // An enclosing template comes before those under it.
+        let nested = self.indexes.templates.under(pattern.prefix());
+        let nested = nested.filter_map(|id| self.records.resources.get(id));
+        for record in nested.filter(|record| record.name != *template) {
+            let successor = self.successor(&reach, record).map_err(|bad| conflict(record, &bad))?;
+            reach.successors.extend(successor.map(|it| (record.name.clone(), it)));
+        }
+
+        let spec_of = |name| self.template_named(name).map(|record| &*record.spec);
+        let loses = |before: Option<&ResourceSpec>, after| {
+            before.is_some_and(|before| !before.lost_in(after, self.level()).is_empty())
+        };
+        let heir = heir.map(|heir| &*heir.spec);
+        reach.has_instances = matches!(reach.discards, Discards::Only(_))
+            && ((reach.is_delete() && heir.is_none_or(|heir| loses(spec_of(template), heir)))
+                || reach
+                    .successors
+                    .iter()
+                    .any(|(name, it)| loses(spec_of(name).or(heir), &it.spec)));
+        if reach.successors.keys().any(|name| self.indexes.own.members.contains_key(name)) {
+            reach.prefix.clear();
+        }
+        Ok(reach)
+    }
+
+    /// Computes a nested template after an edit of one above it, unless it stays as it is.
+    fn successor(
+        &self,
+        reach: &Reach,
+        record: &ResourceRecord,
+    ) -> Result<Option<Successor>, InvalidResource> {
+        let Some((old, pattern)) = record.own().zip(record.pattern()) else { return Ok(None) };
+        let mut own =
+            Own { above: reach.above(pattern.prefix(), old.above.clone()), ..old.clone() };
+        let parent = own.above.as_ref().map(|(name, _)| name);
+        if own.above == old.above && parent.is_none_or(|it| !reach.successors.contains_key(it)) {
+            return Ok(None);
+        }
+
+        let before = self.full_definition(&record.name);
+        let inherited = own.inherited(|template| reach.definition(self, template));
+        if reach.is_delete() && own.above != old.above {
+            // It takes over the fields of the deleted template.
+            let deleted = self.template_named(&reach.template).map(ResourceRecord::definition);
+            let folded = own.definition.inheriting(&deleted.unwrap_or_default());
+            let is_exact = folded.inheriting(&inherited) == *before;
+            own.definition = if is_exact { Arc::new(folded) } else { before.clone() };
+        }
+        let after = Arc::new(own.definition.inheriting(&inherited));
+        if own == *old && after == before {
+            return Ok(None);
+        }
+        let spec = Arc::new(resolve(&own, &inherited)?);
+        self.check_calendars(&spec)?;
+        own.definition.check_pace(&record.spec, &spec)?;
+        Ok(Some(Successor { own, spec, before: Some(before), after }))
+    }
+
+    /// Examines up to `max` more of the names that an edit reaches. Returns true after the last one.
+    ///
+    /// # Errors
+    /// The refusal that the edit would get.
+    pub fn continue_review(&self, review: &mut Review, max: usize) -> Result<bool, Refusal> {
+        let Some(reach) = &mut review.reach else { return Ok(true) };
+        let names = match reach.has_instances {
+            true => &self.indexes.names,
+            // The followers of a deleted template keep their specs.
+            false if reach.is_delete() => return Ok(true),
+            false if reach.pattern.is_none() && self.members(&reach.template) == 0 => {
+                return Ok(true);
+            }
+            false => &self.indexes.own.followers,
+        };
+        let from = reach.after.as_ref().map_or(Bound::Unbounded, |it| Bound::Excluded(it.as_str()));
+        let prefix = reach.prefix.clone();
+        let piece: Vec<_> = under(names, &prefix, from).take(max).collect();
+        piece.iter().try_for_each(|(_, id)| self.examine(reach, **id))?;
+        reach.after = piece.last().map(|(name, _)| (*name).clone());
+        if piece.len() == max { Ok(false) } else { reach.finish().map(|()| true) }
+    }
+
+    /// Completes a review within a log entry. `reviewed` is the number of the last edit that an earlier
+    /// review has seen, if there was one.
+    pub(crate) fn finish_review(
+        &self,
+        review: &mut Review,
+        reviewed: Option<u64>,
+    ) -> Result<(), Refusal> {
+        let max = caps::REVIEWED_PER_COMMAND_MAX;
+        let Some((reach, reviewed)) = review.reach.as_mut().zip(reviewed) else {
+            return if self.continue_review(review, max)? {
+                Ok(())
+            } else {
+                Err(Refusal::Unreviewed)
+            };
+        };
+        let since = self.indexes.own.edited.range((reviewed.saturating_add(1), ResourceId(0))..);
+        let since: Vec<_> = since.map(|(_, id)| *id).take(max).collect();
+        let mut records = since.iter().filter_map(|id| self.records.resources.get(*id));
+        if since.len() == max
+            || self.records.meta.edits.last_delete > reviewed
+            || records.any(|record| self.interferes(reach, record))
+        {
+            return Err(Refusal::Unreviewed);
+        }
+        since.into_iter().try_for_each(|id| self.examine(reach, id))?;
+        reach.finish()
+    }
+
+    /// Returns true for a template whose own edit may have changed a name that the review has passed.
+    fn interferes(&self, reach: &Reach, record: &ResourceRecord) -> bool {
+        let prefix = record.pattern().map_or("", NamePattern::prefix);
+        let mut plans =
+            self.indexes.own.members.keys().filter_map(|name| self.template_named(name));
+        record.name.is_template()
+            && (prefix.starts_with(&reach.prefix)
+                || reach.prefix.starts_with(prefix)
+                || plans
+                    .any(|plan| plan.pattern().is_some_and(|it| it.prefix().starts_with(prefix))))
+    }
+
+    /// Checks one instance or follower, and adds its loss to the review.
+    fn examine(&self, reach: &mut Reach, id: ResourceId) -> Result<(), Refusal> {
+        let Some(record) = self.current(id).filter(|it| !it.name.is_template()) else {
+            return Ok(());
+        };
+        let spec = match (record.instance(), record.own()) {
+            (Some(instance), _) => {
+                let own = Some((instance.template.clone(), instance.pattern.clone()));
+                reach.above(record.name.as_str(), own).and_then(|(template, _)| {
+                    let changed = reach.successors.get(&template).map(|it| it.spec.clone());
+                    changed.or_else(|| Some(self.template_named(&template)?.spec.clone()))
+                })
+            }
+            (None, Some(own)) if !reach.is_delete() => {
+                let invalid = |bad| conflict(&record, &bad);
+                let spec = self.follower_spec(reach, &record, own);
+                let is_reached =
+                    own.plan.as_ref().is_some_and(|it| reach.successors.contains_key(it));
+                if is_reached {
+                    check_member(&reach.scope, &record, spec.as_ref().unwrap_or(&record.spec))?;
+                }
+                let spec = spec.map_err(invalid)?;
+                own.definition.check_pace(&record.spec, &spec).map_err(invalid)?;
+                Some(spec)
+            }
+            (None, _) => return Ok(()),
+        };
+        if let Some(loss) = self.loss(&record, spec.as_deref(), &reach.discards) {
+            match &mut reach.loss {
+                Some(first) => first.others += 1,
+                None => reach.loss = Some(loss),
+            }
+        }
+        Ok(())
+    }
+
+    fn follower_spec(
+        &self,
+        reach: &mut Reach,
+        record: &ResourceRecord,
+        own: &Own,
+    ) -> Result<Arc<ResourceSpec>, InvalidResource> {
+        let above = reach.above(record.name.as_str(), own.above.clone());
+        let own = Own { above, followed: 0, edited: 0, ..own.clone() };
+        let mut parents = own.plan.iter().chain(own.above.iter().map(|(name, _)| name));
+        if !parents.any(|name| reach.successors.contains_key(name)) {
+            return Ok(record.spec.clone());
+        }
+        if let Some((_, spec)) = reach.known.iter().find(|(known, _)| *known == own) {
+            return Ok(spec.clone());
+        }
+        let spec = Arc::new(resolve(&own, &own.inherited(|it| reach.definition(self, it)))?);
+        self.check_calendars(&spec)?;
+        reach.known.truncate(KNOWN_MAX - 1);
+        reach.known.insert(0, (own, spec.clone()));
+        Ok(spec)
+    }
+}
+
+impl Reach {
+    fn finish(&mut self) -> Result<(), Refusal> {
+        self.loss.take().map_or(Ok(()), |loss| Err(Refusal::UsageLoss(loss.into())))
+    }
+}
+
+fn conflict(record: &ResourceRecord, bad: &InvalidResource) -> Refusal {
+    let kind = if record.name.is_template() { "template" } else { "resource" };
+    let name = record.name.template_name();
+    Refusal::TemplateConflict(format!(
+        "the {kind} {name} follows this template, and would become invalid: {bad}. Change {name} first"
+    ))
+}

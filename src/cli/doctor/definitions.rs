@@ -1,0 +1,38 @@
+//! Reads all definitions, and reports unusable budgets and outdated overrides.
+
+use ratequeue_limiter::{LEVEL_BUDGETS, LEVEL_EDITS};
+
+use super::finding::Finding;
+use super::overrides;
+use crate::cli::REQUEST_TIMEOUT;
+use crate::cli::cluster::NodeReport;
+use crate::cli::connection::Access;
+use crate::cli::resource::inventory::Definitions;
+
+/// Returns a warning for each of them.
+pub async fn findings(polled: &[NodeReport], access: &Access) -> Vec<Finding> {
+    let supports_budgets = |node: &&NodeReport| {
+        let group = node.own_group();
+        group.is_some_and(|group| group.leader.is_some() && group.feature_level >= LEVEL_BUDGETS)
+    };
+    let Some(node) = polled.iter().find(supports_budgets) else { return Vec::new() };
+    let mut groups = polled.iter().filter_map(NodeReport::own_group);
+    let can_follow = groups.all(|group| group.feature_level >= LEVEL_EDITS);
+    check(&node.node.http, access, can_follow).await.unwrap_or_else(|why| {
+        let advice = "retry when all regions are up, with a key that has the `read` scope";
+        vec![Finding::warning("skipped", format!("could not check budgets: {why}"), advice)]
+    })
+}
+
+async fn check(url: &str, access: &Access, can_follow: bool) -> Result<Vec<Finding>, String> {
+    let client = access.client(url, REQUEST_TIMEOUT).map_err(|failed| failed.text)?;
+    let definitions = Definitions::fetch(&client).await.map_err(|why| why.to_string())?;
+    let advice = "create or correct the budget: in the same placement as the resource, or global with \
+         regional_copies";
+    let unusable = definitions
+        .unusable(&client, |_| true, |_, _| false)
+        .await
+        .map_err(|why| why.to_string())?;
+    let unusable = unusable.into_iter().map(|text| Finding::warning("budgets", text, advice));
+    Ok(unusable.chain(overrides::lacking(&definitions, can_follow)).collect())
+}
