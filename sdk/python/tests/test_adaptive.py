@@ -178,7 +178,7 @@ def test_a_preset_with_other_feedback_loses_only_its_daily_usage(level_4: Cluste
     preset: Any = {**ratequeue.presets.openai(rpm=600), "feedback": {"max_pause_ms": 5}}
     with ratequeue.Client(level_4.url) as client:
         view = client.resources.put("edited", preset)
-    assert (view["feedback"]["max_pause_ms"], view.get("usage_days")) == (5, None)
+    assert (view["feedback"]["max_pause_ms"], view["usage_days"]) == (5, 0)
     with (
         ratequeue.Client(level_4.url, retry_timeout=1) as client,
         pytest.raises(ratequeue.Unavailable, match="not-enabled"),

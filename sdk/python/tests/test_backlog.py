@@ -371,6 +371,8 @@ def test_a_waiter_that_is_dropped_for_its_silence_queues_again(silence, key, tim
     assert len(waits) == positions
     if timeout:
         assert list(waits.values()) == [30_000, pytest.approx(10_000, abs=10)]
+    else:
+        assert set(waits.values()) == {wire.DURATION_MS_MAX}
 
 
 @pytest.mark.slow

@@ -59,8 +59,8 @@ def test_a_round_trip_keeps_the_settings(client):
         kind.put("trip", {**definition, **more})
         view = kind.put("trip", kind.get("trip"))
         assert ({name: view[name] for name in settings}, view["queue"]["fail_fast"]) == (settings, True)
-        view = kind.patch("trip", {"budgets": None, "prices": {"cache_read": None}})
-        assert ("budgets" in view, list(view["prices"])) == (False, ["input", "output"])
+        view = kind.patch("trip", {"budgets": None, "prices": {"output": None}})
+        assert (view["budgets"], list(view["prices"])) == ([], ["cache_read", "input"])
 
 
 def test_a_lease_has_its_charges_and_its_final_spend(priced, client):
@@ -282,10 +282,9 @@ def test_a_request_that_cannot_be_written_costs_nothing(priced):
 
 
 @pytest.mark.parametrize("preset", ratequeue.presets.__all__)
-def test_every_preset_needs_only_two_prices(preset, priced, client):
+def test_every_preset_needs_only_three_prices(preset, priced, client):
     s = priced()
-    prices = {name: PRICES[name] for name in ("input", "output")}
-    client.resources.put(s.name, {**getattr(ratequeue.presets, preset)(), "prices": prices, "budgets": [s.budget]})
+    client.resources.put(s.name, {**getattr(ratequeue.presets, preset)(), "prices": PRICES, "budgets": [s.budget]})
     path = {"anthropic": "/v1/messages", "bedrock": "/v1/messages", "gemini": "/m:generateContent"}.get(preset, PATH)
     with ratequeue.wrap(httpx.Client(), s.name, provider=preset, client=client) as http:
         http.get(s.url + "/v1/models").raise_for_status()

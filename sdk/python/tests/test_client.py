@@ -280,10 +280,12 @@ def test_limited(client: ratequeue.Client, make: Make) -> None:
 
 def test_admin(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=3)
-    assert client.resources.get(name)["limits"]["slots"]["quota"] == 3
-    assert client.resources.patch(name, {"limits": {"slots": {"quota": 5}}}, if_version=1)["version"] == 2
+    created = client.resources.get(name)
+    assert created["limits"]["slots"]["quota"] == 3
+    version = created["version"]
+    assert client.resources.patch(name, {"limits": {"slots": {"quota": 5}}}, if_version=version)["version"] > version
     with pytest.raises(ratequeue.Conflict) as conflict:
-        client.resources.patch(name, {"limits": {"slots": {"quota": 6}}}, if_version=1)
+        client.resources.patch(name, {"limits": {"slots": {"quota": 6}}}, if_version=version)
     assert conflict.value.code == "version-conflict"
     with pytest.raises(ratequeue.Conflict) as there:
         client.resources.put(name, {"limits": {"slots": {"kind": "concurrency", "quota": 1}}}, create_only=True)

@@ -283,9 +283,9 @@ def test_the_queue_of_a_resource_is_sent_as_it_was_given() -> None:
         ratequeue.QueueSettings(claim_ms=0),
     ]
     for queue in queues:
-        call = admin.RESOURCES.put("r", {"limits": {}, "queue": queue}, None, False)
+        call = admin.RESOURCES.put("r", {"limits": {}, "queue": queue}, None, False, {})
         assert json.loads(call.body or b"")["queue"] == queue
-    assert b"claim_ms" not in (admin.RESOURCES.put("r", {"limits": {}}, None, False).body or b"")
+    assert b"claim_ms" not in (admin.RESOURCES.put("r", {"limits": {}}, None, False, {}).body or b"")
 
 
 def test_timers_fire_in_order_and_can_be_cancelled() -> None:

@@ -43,9 +43,10 @@ def test_grants_after_a_burst(definition: Any, burst: int, refills: bool, client
 def test_a_patch_of_a_burst_can_be_retried(limit: str, change: Any, ratequeue_node: Node, make: Make) -> None:
     name = make(limits=presets.openai(rpm=60, tpm=600)["limits"])
     with httpx.Client(base_url=ratequeue_node.url, headers={"idempotency-key": name}) as http:
-        for _ in range(2):
-            response = http.patch(f"/v1/resources/{name}", json={"limits": {limit: change}})
-            assert (response.status_code, response.json()["version"]) == (200, 2)
+        before = http.get(f"/v1/resources/{name}").json()["version"]
+        first, second = (http.patch(f"/v1/resources/{name}", json={"limits": {limit: change}}) for _ in range(2))
+    assert (first.status_code, second.status_code) == (200, 200)
+    assert before < first.json()["version"] == second.json()["version"]
 
 
 def test_an_older_server_gets_the_preset_without_the_field(ratequeue_node: Node, make: Make) -> None:

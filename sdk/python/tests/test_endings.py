@@ -21,7 +21,7 @@ from ratequeue._core import outbox
 from ratequeue._runtime import collector, loops, resender
 from ratequeue.aio import AsyncClient
 
-PRICES = {"input": 10**6, "output": 10**7, "one": 10**9}
+PRICES = {"input": 10**6, "output": 10**7, "cache_read": 10**6, "one": 10**9}
 FEE = 1000
 LOAD, USED = {"input": 500, "output": 500}, {"input": 7, "output": 9}
 PATH = "/v1/chat/completions"

@@ -120,8 +120,8 @@ def test_each_server_warning_is_logged_once(
 ) -> None:
     name = make(limits={"itpm": {**TPM["tpm"], "cost": "input"}})
     for _ in range(3):
-        with client.acquire(name, {"inptu": 5}):
-            pass
+        with client.acquire(name, {"input": 5}) as lease:
+            lease.report(used={"inptu": 5})
     (message,) = caplog.messages
     assert name in message
     assert "input" in message

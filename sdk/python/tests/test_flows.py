@@ -177,6 +177,17 @@ def test_waiting_here_ends_with_the_wait_of_the_resource() -> None:
     assert 29 < played.now - began < 36
 
 
+@pytest.mark.parametrize(("uncapped", "timeout", "waited"), [(True, 45, 45), (True, None, 30), (False, 45, 30)])
+def test_an_unset_max_wait_does_not_shorten_a_local_wait(uncapped: bool, timeout: Optional[int], waited: int) -> None:
+    played = Played(lambda send: answer(send, NO_QUORUM), ratequeue.local(1))
+    played.know({**VIEW, "uncapped_waits": uncapped})
+    assert played.open().degraded
+    began = played.now
+    with pytest.raises(ratequeue.WaitTimeout, match="local limit"):
+        played.open(timeout=timeout)
+    assert waited - 1 < played.now - began < waited + 6
+
+
 def test_what_may_have_been_granted_is_given_up_by_who_goes_on_without() -> None:
     for first, calls in ((UNKNOWN, ["acquire", "release"]), (WAITING, ["release"]), (NO_QUORUM, [])):
         answers = [first]

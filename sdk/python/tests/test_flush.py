@@ -21,7 +21,7 @@ from waiting import eventually
 import ratequeue
 import ratequeue.aio
 
-PRICED = {"prices": {"input": 1_000_000, "output": 1_000_000}, "usage_days": 2}
+PRICED = {"prices": {"input": 1_000_000, "output": 1_000_000, "cache_read": 1_000_000}, "usage_days": 2}
 FLUSHES = {"blocking": ratequeue.flush, "asyncio": lambda *timeout: asyncio.run(ratequeue.aio.flush(*timeout))}
 
 

@@ -14,7 +14,7 @@ def test_names_are_encoded(client: ratequeue.Client) -> None:
     for name in NAMES:
         assert client.resources.put(name, SLOTS)["name"] == name
         assert client.resources.get(name)["name"] == name
-        assert client.resources.patch(name, {"limits": {"slots": {"quota": 2}}})["version"] == 2
+        assert client.resources.patch(name, {"limits": {"slots": {"quota": 2}}})["limits"]["slots"]["quota"] == 2
         with client.acquire(name) as lease:
             assert lease.resource == name
             assert client.stats(name)["held"] == 1

@@ -58,7 +58,7 @@ def test_lane_settings(client, make):
         client.acquire(name, lane="batch", timeout=0).open()
     assert rejected.value.violated == ("lane:calls",)
 
-    assert "lanes" not in client.resources.patch(name, {"lanes": {"batch": None}})
+    assert client.resources.patch(name, {"lanes": {"batch": None}})["lanes"] == {}
     with client.try_acquire(name, lane="batch") as lease:
         assert lease is not None
     with pytest.raises(ratequeue.ConfigurationError, match="tpm"):
@@ -105,18 +105,18 @@ def test_an_invalid_lane_is_rejected_before_it_is_sent(lane):
 
 def test_templates(client):
     created = client.templates.put("users/a+b", {"limits": SLOT}, match="user+1:*", create_only=True)
-    assert (created["match"], created["version"]) == ("user+1:*", 1)
+    assert created["match"] == "user+1:*"
     client.resources.put("user+1:override", {"limits": HOURLY})
     for conflict in (
         lambda: client.templates.put("other", {"limits": SLOT, "match": "user+1:*"}),
-        lambda: client.templates.patch("users/a+b", {}, if_version=9),
+        lambda: client.templates.patch("users/a+b", {}, if_version=created["version"] + 1),
     ):
         with pytest.raises(ratequeue.Conflict):
             conflict()
 
     with client.acquire("user+1:ann"), client.acquire("user+1:bob"):
         assert client.try_acquire("user+1:ann").open() is None
-        assert client.templates.patch("users/a+b", {"limits": {"slots": {"quota": 2}}})["version"] == 2
+        assert client.templates.patch("users/a+b", {"limits": {"slots": {"quota": 2}}})["version"] > created["version"]
         client.try_acquire("user+1:ann").open().release()
 
         names = [[view["name"] for view in client.resources.list(**by)] for by in FILTERS]

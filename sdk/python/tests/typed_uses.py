@@ -94,6 +94,17 @@ def resources(client: ratequeue.Client) -> None:
     client.resources.delete("r")
 
 
+def plans(client: ratequeue.Client) -> None:
+    cap: ratequeue.LimitSettings = {"kind": "rate", "quota": "10.00", "period": "month", "cost": "spend"}
+    client.templates.put("pro", {"limits": {"cap": cap}}, replace=True)
+    client.resources.put("tenant:a", {"plan": "pro"}, dry_run=True)
+    client.resources.patch("tenant:a", {"follow": ["limits.cap.quota"], "plan": None}, discard_usage=True)
+    client.resources.set_usage("tenant:a", {"cap": "2.50"})
+    preset = ratequeue.presets.openai(rpm=5)
+    preset["limits"]["rpm"]["burst"] = 2
+    client.resources.put("r", {**preset, "prices": {"one": "2.50"}, "budgets": []})
+
+
 def errors() -> None:
     try:
         shout("a")
@@ -162,6 +173,7 @@ def mistakes(client: ratequeue.Client, own: rq.AsyncClient) -> None:
     client.resources.put("r", {"limits": {"a": {"kind": "bucket", "quota": 5}}})  # wrong
     client.resources.put("r", {"limit": {}})  # wrong
     client.resources.patch("r", {"queue": {"max_wait": 5}})  # wrong
+    client.resources.put("r", {"prices": {"input": 2.5}})  # wrong
     client.leases("r", "holding")  # wrong
     ratequeue.local("half")  # wrong
     ratequeue.Client("a", on_unavailable="ignore")  # wrong

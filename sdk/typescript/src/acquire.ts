@@ -23,6 +23,7 @@ import { now, type Signal, sleep } from "./time.js";
 import type { Call, NoReply, Reply } from "./transport.js";
 import type { AcquireOptions, LeaseView, Load, Target } from "./types.js";
 import * as validate from "./validate.js";
+import { waitLeftMs } from "./waits.js";
 
 /**
  * Length of a long poll. The server drops a waiter that is silent for 15 s, and one poll and two
@@ -247,7 +248,7 @@ export class Acquisition {
     this.#polledAt = Infinity;
     this.#call = {
       ...this.#call,
-      body: { ...body, wait_ms: Math.max(Math.ceil(this.began + this.timeoutMs - now()), 1) },
+      body: { ...body, wait_ms: waitLeftMs(this.timeoutMs, now() - this.began) },
       headers: { "idempotency-key": this.key },
       batch: { path: ACQUIRE_BATCH, fields: { ...batch?.fields, key: this.key } },
     };

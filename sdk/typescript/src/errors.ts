@@ -116,7 +116,10 @@ export class NotFound extends RateQueueError {
   override name = "NotFound";
 }
 
-/** The request conflicts with a version, a placement, a template or an earlier use of its idempotency key. */
+/**
+ * The request conflicts with a version, a placement, a template or an earlier use of its idempotency key.
+ * With the code `usage-would-be-lost`, the change needs `discardUsage`.
+ */
 export class Conflict extends RateQueueError {
   override name = "Conflict";
 }

@@ -10,6 +10,7 @@ import { Recent } from "./recent.js";
 import { ResourceCache } from "./resource-cache.js";
 import { now, sleep } from "./time.js";
 import type { Limit, Load, OnUnavailable, Resource, Stats } from "./types.js";
+import { allowedWaitMs } from "./waits.js";
 
 /** The fallback applies after this long without a response. */
 const FALLBACK_AFTER_MS = 3000;
@@ -126,7 +127,8 @@ export class Fallback {
     const shares = known.filter(({ limiter }) => limiter.waitMs(load, now()) < Infinity);
     if (shares.length === 0) throw deny("the load exceeds the local share");
 
-    const deadline = began + Math.min(timeoutMs, Math.max(...shares.map((share) => share.waitMsMax)));
+    const waits = shares.map(({ resource }) => allowedWaitMs(this.cache.known(resource), timeoutMs));
+    const deadline = began + Math.max(...waits);
     for (;;) {
       let retryAfterMs = Infinity;
       for (const { resource, limiter } of shares) {
@@ -150,7 +152,7 @@ export class Fallback {
     const limiter = this.#limiters.get(resource) ?? new LocalLimiter();
     this.#limiters.set(resource, limiter);
     limiter.resize(limits, choice.local);
-    return { resource, limiter, waitMsMax: this.cache.known(resource)?.queue?.max_wait_ms ?? Infinity };
+    return { resource, limiter };
   }
 }
 

@@ -5,25 +5,32 @@ import { ConfigurationError, Unavailable } from "./errors.js";
 import { fallbackOf } from "./presets.js";
 import { foreign, isUnknownField, NOT_ENABLED, objectOf } from "./replies.js";
 import type { Call, Reply } from "./transport.js";
-import type { Patch, Resource } from "./types.js";
-import { checkInteger, checkOptions, isObject } from "./validate.js";
+import type { Changes, Definition, PatchOptions, PutOptions } from "./types.js";
+import { checkInteger, checkOptions, invalid, isObject } from "./validate.js";
 
 const PAGE_SIZE = 1000;
 /** Time that a preset waits for feature level 5, which a cluster that has just started may lack. */
 const LEVEL_WAIT_MS = 3000;
 const ADAPTIVE_NEEDS = "RateQueue 0.3.0 at feature level 5";
 
+/** The query parameters of the options that are flags. */
+const FLAGS = { dryRun: "dry_run", discardUsage: "discard_usage", replace: "replace", force: "force" };
+export const CHANGE_OPTIONS = ["dryRun", "discardUsage"];
+
 /** Puts a definition. A cluster without adaptive resources gets the 0.2.0 form of a preset. */
-export async function put<T extends Resource>(
+export async function put<T extends Definition>(
   cluster: Cluster,
   name: string,
   definition: T,
-  options: { ifVersion?: number; createOnly?: boolean },
+  options: PutOptions,
   callFor: (method: string, name: string, suffix: string, body: T) => Call,
+  involvesPlan: boolean,
 ): Promise<Reply> {
-  checkOptions(options, ["ifVersion", "createOnly"]);
+  checkOptions(options, ["ifVersion", "createOnly", "replace", ...CHANGE_OPTIONS]);
   const condition = options.createOnly ? { "if-none-match": "*" } : ifMatch(options.ifVersion);
-  const call = (body: T) => withHeaders(callFor("PUT", name, "", body), condition);
+  const call = (body: T) => withHeaders(callFor("PUT", name, flagQuery(options), body), condition);
+  // Plans need a later feature level, so their rejection is no reason to fall back.
+  if (involvesPlan) return cluster.call(call(definition));
   return write(definition, (body) => putOrFallBack(cluster, name, body, call));
 }
 
@@ -31,13 +38,24 @@ export async function put<T extends Resource>(
 export async function applyPatch(
   cluster: Cluster,
   name: string,
-  patch: Patch<Resource>,
-  options: { ifVersion?: number },
-  callFor: (method: string, name: string, suffix: string, body: Patch<Resource>) => Call,
+  patch: Changes,
+  options: PatchOptions,
+  callFor: (method: string, name: string, suffix: string, body: Changes) => Call,
 ): Promise<Reply> {
-  checkOptions(options, ["ifVersion"]);
-  const condition = ifMatch(options.ifVersion);
-  return write(patch, (body) => cluster.call(withHeaders(callFor("PATCH", name, "", body), condition)));
+  checkOptions(options, ["ifVersion", ...CHANGE_OPTIONS]);
+  const [query, condition] = [flagQuery(options), ifMatch(options.ifVersion)];
+  return write(patch, (body) => cluster.call(withHeaders(callFor("PATCH", name, query, body), condition)));
+}
+
+/** Returns the query of the flags that are set. An older server rejects a flag that it does not know. */
+export function flagQuery(options: { [Flag in keyof typeof FLAGS]?: boolean | undefined }): string {
+  const query = Object.entries(FLAGS).flatMap(([option, parameter]) => {
+    const value = options[option as keyof typeof FLAGS] ?? false;
+    // The text "false" would otherwise discard usage.
+    if (typeof value !== "boolean") throw invalid(option, value, "true or false");
+    return value ? [`${parameter}=true`] : [];
+  });
+  return query.length > 0 ? `?${query.join("&")}` : "";
 }
 
 /** Sends a body, and again without `preset_burst` to a server before 0.4.0. */
@@ -57,7 +75,7 @@ async function write<T extends { limits?: unknown }>(
   }
 }
 
-async function putOrFallBack<T extends Resource>(
+async function putOrFallBack<T extends Definition>(
   cluster: Cluster,
   name: string,
   definition: T,

@@ -1,7 +1,7 @@
 /** Resource definitions for providers. `sdk/conformance/presets.md` defines the data and the rules. */
 
 import { OPEN_QUOTA, PRESETS } from "./data.generated.js";
-import type { Limit, Resource } from "./types.js";
+import type { Definition, Limit, Resource } from "./types.js";
 import { checkInteger, checkOptions, isObject } from "./validate.js";
 
 const MINUTE_MS = 60_000;
@@ -56,7 +56,7 @@ export const presets = {
  * has no quotas, and undefined for any other definition.
  * @internal
  */
-export function fallbackOf<T extends Resource>(definition: T): T | "needs_upgrade" | undefined {
+export function fallbackOf<T extends Definition>(definition: T): T | "needs_upgrade" | undefined {
   if (!isObject(definition?.limits)) return undefined;
   const [best] = Object.values<Preset>(PRESETS)
     .map((preset) => ({ preset, matches: matching(preset, definition) }))
@@ -86,9 +86,10 @@ export function fallbackOf<T extends Resource>(definition: T): T | "needs_upgrad
 }
 
 /** Returns the limits of a definition that are still as the preset made them. */
-function matching(preset: Preset, { limits }: Resource): [string, Limit][] {
+function matching(preset: Preset, { limits }: Definition): [string, Limit][] {
   return Object.entries(preset.limits).flatMap(([name, entry]): [string, Limit][] => {
-    const limit = limits[name];
+    // A quota in currency is no integer, and a burst in currency differs from the expected one.
+    const limit = limits?.[name] as Limit | undefined;
     if (!limit || !Number.isInteger(limit.quota)) return [];
     const expected = Object.entries(limitOf(entry, limit.quota));
     return expected.every(([field, value]) => limit[field as keyof Limit] === value) ? [[name, limit]] : [];

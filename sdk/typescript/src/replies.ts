@@ -30,6 +30,7 @@ const CLASSES = new Map<string, typeof errors.RateQueueError>([
   ["idempotency-conflict", errors.Conflict],
   ["template-conflict", errors.Conflict],
   ["template-in-use", errors.Conflict],
+  ["usage-would-be-lost", errors.Conflict],
 ]);
 
 /** Returns true if the error proves that the acquire has no lease and no queue position. */
@@ -59,7 +60,8 @@ export function errorOf(reply: Reply): errors.RateQueueError {
         ? errors.Rejected
         : errors.ConfigurationError;
   const resource = text(body.resource);
-  const detail = text(body.detail) ?? text(body.title) ?? "Request failed";
+  const given = text(body.detail) ?? text(body.title) ?? "Request failed";
+  const detail = given.replace("discard_usage=true", "discardUsage: true");
   return new (CLASSES.get(code) ?? fallback)(`${resource ? `${resource}: ` : ""}${detail} (${code})`, {
     code,
     status,

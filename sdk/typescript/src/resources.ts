@@ -1,9 +1,22 @@
 import { type Cluster, resourceCall } from "./cluster.js";
-import { applyPatch, listPath, pages, put } from "./management.js";
+import { applyPatch, CHANGE_OPTIONS, flagQuery, listPath, pages, put } from "./management.js";
 import { objectOf } from "./replies.js";
 import type { ResourceCache } from "./resource-cache.js";
 import type { Call, Reply } from "./transport.js";
-import type { Duration, Id, LeaseView, Patch, Resource, ResourceView, Stats, Usage } from "./types.js";
+import type {
+  Amount,
+  ChangeOptions,
+  Changes,
+  Definition,
+  Duration,
+  Id,
+  LeaseView,
+  PatchOptions,
+  PutOptions,
+  ResourceView,
+  Stats,
+  Usage,
+} from "./types.js";
 import { checkDuration, checkInteger, checkLane, checkOptions, invalid, isObject } from "./validate.js";
 
 /** Management of resources. Definitions have the JSON shape of the HTTP API. */
@@ -17,32 +30,32 @@ export class Resources {
     this.#cache = cache;
   }
 
-  /** Creates or replaces a resource. Throws `Conflict` if a condition fails. */
-  async put(
-    name: string,
-    resource: Resource,
-    options: { ifVersion?: number; createOnly?: boolean } = {},
-  ): Promise<ResourceView> {
-    return this.#store(name, await put(this.#cluster, name, resource, options, resourceCall));
+  /**
+   * Creates or changes a resource. Throws `Conflict` if a condition fails.
+   *
+   * `limits` is complete. An omitted `plan`, `budgets`, `shadow_budgets`, `prices`, `lanes`, `usage_days` or
+   * `regional_copies` stays as it is, and an empty value such as `[]` removes it. A result of `get` keeps its
+   * inheritance, except for the values that you have edited.
+   */
+  async put(name: string, resource: Definition, options: PutOptions = {}): Promise<ResourceView> {
+    const reply = await put(this.#cluster, name, resource, options, resourceCall, Boolean(resource?.plan));
+    return this.#changed(name, reply, options);
   }
 
-  /** Applies a JSON merge patch. */
-  async patch(
-    name: string,
-    patch: Patch<Resource>,
-    options: { ifVersion?: number } = {},
-  ): Promise<ResourceView> {
-    return this.#store(name, await applyPatch(this.#cluster, name, patch, options, resourceCall));
+  /** Applies a JSON merge patch. The fields that it does not name go on following the plan or template. */
+  async patch(name: string, patch: Changes, options: PatchOptions = {}): Promise<ResourceView> {
+    return this.#changed(name, await applyPatch(this.#cluster, name, patch, options, resourceCall), options);
   }
 
-  /** Returns a resource, or throws `NotFound`. */
+  /** Returns the effective definition of a resource, or throws `NotFound`. */
   async get(name: string): Promise<ResourceView> {
     return this.#view(name, resourceCall("GET", name));
   }
 
-  /** Deletes a resource, which fails its waiters. */
-  async delete(name: string): Promise<void> {
-    await this.#cluster.call(resourceCall("DELETE", name));
+  /** Deletes a resource, which fails its waiters. An override returns to its template instead. */
+  async delete(name: string, options: ChangeOptions = {}): Promise<void> {
+    checkOptions(options, CHANGE_OPTIONS);
+    await this.#cluster.call(resourceCall("DELETE", name, flagQuery(options)));
     this.#cache.expire(name);
   }
 
@@ -68,10 +81,13 @@ export class Resources {
     return this.#usage(resourceCall("GET", name, `/usage${query}`));
   }
 
-  /** Replaces the usage of rate limits, or of the ceilings of a lane. */
-  async setUsage(name: string, used: Record<string, number>, options: { lane?: Id } = {}): Promise<Usage> {
+  /** Replaces the usage of rate limits, or of the ceilings of a lane. Write spend as currency: `"2.50"`. */
+  async setUsage(name: string, used: Record<string, Amount>, options: { lane?: Id } = {}): Promise<Usage> {
     if (!isObject(used)) throw invalid("used", used, "units by limit name, such as { tpm: 0 }");
-    for (const [limit, units] of Object.entries(used)) checkInteger(`used.${limit}`, units);
+    for (const [limit, units] of Object.entries(used)) {
+      // Only the server knows which limits count money.
+      if (typeof units !== "string") checkInteger(`used.${limit}`, units);
+    }
     return this.#usage(resourceCall("POST", name, "/usage", { used, lane: laneOf(options) }));
   }
 
@@ -98,6 +114,11 @@ export class Resources {
 
   async #view(name: string, call: Call): Promise<ResourceView> {
     return this.#store(name, await this.#cluster.call(call));
+  }
+
+  /** Caches only a real change, because the local fallback and `fetch` act on the cached definition. */
+  #changed(name: string, reply: Reply, { dryRun }: ChangeOptions): ResourceView {
+    return dryRun ? (objectOf(reply) as unknown as ResourceView) : this.#store(name, reply);
   }
 
   #store(name: string, reply: Reply): ResourceView {

@@ -19,6 +19,7 @@ import {
 import { choose, isBetter, type Part, PROBE_MS, type Queue } from "./placements.js";
 import { now, type Signal } from "./time.js";
 import type { LeaseView } from "./types.js";
+import { waitLeftMs } from "./waits.js";
 import { outliveRequest } from "./workerd.js";
 
 /** Time of failed attempts after which a placement is down. */
@@ -168,7 +169,7 @@ export class SplitAcquisition<G extends { view: LeaseView }> {
     const [queue, since] = [this.#queue(part), now()];
     queue.waiters++;
     try {
-      const leftMs = Math.max(Math.ceil(timeoutMs - (since - began)), 1);
+      const leftMs = waitLeftMs(timeoutMs, since - began);
       const grant = await this.#send(part, leftMs, budgetMs).finally(() => queue.waiters--);
       if (grant) {
         queue.recordGrant(now());

@@ -1,11 +1,14 @@
 import { type Cluster, templateCall } from "./cluster.js";
-import { applyPatch, listPath, pages, put } from "./management.js";
+import { applyPatch, CHANGE_OPTIONS, flagQuery, listPath, pages, put } from "./management.js";
 import { objectOf } from "./replies.js";
 import type { Call } from "./transport.js";
-import type { Patch, Resource, Template, TemplateView } from "./types.js";
+import type { ChangeOptions, Changes, PatchOptions, PutOptions, Template, TemplateView } from "./types.js";
 import { checkOptions } from "./validate.js";
 
-/** Management of templates. The first acquire of a matching name creates a resource, an instance. */
+/**
+ * Management of templates. The first acquire of a matching name creates a resource, an instance. A template
+ * without `match` is a plan, which applies to the resources that name it as their `plan`.
+ */
 export class Templates {
   readonly #cluster: Cluster;
 
@@ -14,22 +17,24 @@ export class Templates {
     this.#cluster = cluster;
   }
 
-  /** Creates or replaces a template. Its instances follow at once and keep their usage. */
-  async put(
-    name: string,
-    template: Template,
-    options: { ifVersion?: number; createOnly?: boolean } = {},
-  ): Promise<TemplateView> {
-    const reply = await put(this.#cluster, name, template, options, templateCall);
+  /**
+   * Creates or changes a template, by the rules of `resources.put`. The resources that follow it change at
+   * once and keep their usage.
+   */
+  async put(name: string, template: Template, options: PutOptions = {}): Promise<TemplateView> {
+    const reply = await put(
+      this.#cluster,
+      name,
+      template,
+      options,
+      templateCall,
+      template?.match === undefined,
+    );
     return objectOf(reply) as unknown as TemplateView;
   }
 
   /** Applies a JSON merge patch. `match` and `placement` cannot change. */
-  async patch(
-    name: string,
-    patch: Patch<Resource>,
-    options: { ifVersion?: number } = {},
-  ): Promise<TemplateView> {
+  async patch(name: string, patch: Omit<Changes, "plan">, options: PatchOptions = {}): Promise<TemplateView> {
     const reply = await applyPatch(this.#cluster, name, patch, options, templateCall);
     return objectOf(reply) as unknown as TemplateView;
   }
@@ -41,11 +46,11 @@ export class Templates {
 
   /**
    * Deletes a template. Its instances return to an enclosing template, or else are deleted too, which
-   * without `force` throws `Conflict` if one has a lease.
+   * without `force` throws `Conflict` if one has a lease. The definitions that followed it keep their settings.
    */
-  async delete(name: string, options: { force?: boolean } = {}): Promise<void> {
-    checkOptions(options, ["force"]);
-    await this.#cluster.call(templateCall("DELETE", name, options.force ? "?force=true" : ""));
+  async delete(name: string, options: ChangeOptions & { force?: boolean } = {}): Promise<void> {
+    checkOptions(options, ["force", ...CHANGE_OPTIONS]);
+    await this.#cluster.call(templateCall("DELETE", name, flagQuery(options)));
   }
 
   /** Iterates over all templates in name order. */

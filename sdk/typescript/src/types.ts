@@ -81,7 +81,10 @@ export interface TryAcquireOptions {
 }
 
 export interface AcquireOptions extends TryAcquireOptions {
-  /** Maximum time in the queue. Default and upper bound: the resource's `queue.max_wait_ms`. */
+  /**
+   * Maximum time in the queue. If the resource sets `queue.max_wait_ms`, that is both the default and the
+   * upper bound. Otherwise the default is ten minutes.
+   */
   timeoutMs?: Duration | undefined;
   /** Called after each poll that finds the request still queued. */
   onWait?: ((status: { position: number; retryAfterMs: number }) => void) | undefined;
@@ -113,16 +116,19 @@ export interface Feedback {
 /** Known values of a string field, to which a newer server may add. */
 type Open<T extends string> = T | (string & Record<never, never>);
 
-export interface Limit {
+/** A number of units. Money is an integer of millionths, or currency as text with a decimal point: `"2.50"`. */
+export type Amount = number | string;
+
+export interface Limit<A extends Amount = number> {
   kind: Open<"rate" | "concurrency">;
-  quota: number;
+  quota: A;
   window_ms?: number;
   /** In place of `window_ms`: the calendar period at whose start a `fixed_window` resets. */
   period?: Open<"minute" | "hour" | "day" | "week" | "month">;
   /** The IANA time zone of `period`. Default: `UTC`. */
   time_zone?: string;
   algorithm?: Open<"sliding_window" | "token_bucket" | "fixed_window">;
-  burst?: number;
+  burst?: A;
   /** The burst that a preset chose. Unless you set another `burst`, no window admits more than `quota`. */
   preset_burst?: number;
   overdraft?: boolean;
@@ -131,23 +137,28 @@ export interface Limit {
   true_up?: Open<"both" | "debit_only" | "none">;
 }
 
-export interface Lane {
+/** An omitted field comes from the entries of shorter prefixes. An empty `max` means no ceiling. */
+export interface Lane<A extends Amount = number> {
   /** Share of the granted load while lanes compete: 1 (default) to 1,000. */
   weight?: number;
   /** The most that the lane may use, by limit name. */
-  max?: Record<string, number>;
+  max?: Record<string, A>;
   /** The units that other lanes cannot take, by limit name. */
-  reserve?: Record<string, number>;
+  reserve?: Record<string, A>;
   max_waiting?: number;
 }
 
-export interface Resource {
-  limits: Record<string, Limit>;
+/** A definition with all of its limits. */
+export interface Resource<A extends Amount = number> {
+  limits: Record<string, Limit<A>>;
+  /** The template that this resource follows, whatever its name; `""` for none. */
+  plan?: string;
   placement?: string;
   /** `fast` lets nodes grant from reserved blocks without waiting for a commit. Default: `committed`. */
   grants?: Open<"committed" | "fast">;
   queue?: {
     max_waiting?: number;
+    /** If it is unset, an acquire waits for its `timeoutMs`, or ten minutes without one. */
     max_wait_ms?: number;
     claim_ms?: number;
     /** Rejects an acquire at once if it cannot be granted within its wait. Default: false. */
@@ -161,31 +172,76 @@ export interface Resource {
     adaptive?: boolean;
   };
   /** Settings by lane name. A prefix such as `pro:*` or `*` applies to each other lane that has it. */
-  lanes?: Record<string, Lane>;
+  lanes?: Record<string, Lane<A>>;
   /** The resources that each grant also charges, such as `tenant:{lane}` or `user:{metadata.user}`. */
   budgets?: readonly string[];
   /** Budgets that are charged, but reject nothing. Both lists together have at most 4 entries. */
   shadow_budgets?: readonly string[];
-  /** Millionths of the currency per million units, by dimension: 2.50 per million tokens is 2,500,000. */
-  prices?: Record<string, number>;
-  /** Days for which daily usage is kept: 0 (default) to 400. */
+  /** The price of a million units, by dimension: `"2.50"`, or in millionths 2,500,000. */
+  prices?: Record<string, Amount>;
+  /** Days for which daily usage is kept: 0 to 400. Default: 35 with prices or budgets, and otherwise 0. */
   usage_days?: number;
   /** Lets regional resources use this global budget, each through a copy in its region. */
   regional_copies?: boolean;
 }
 
-export interface Template extends Resource {
-  /** A prefix and `*`, such as `user:*`. */
-  match: string;
+/** The body of a put. Money may be currency, and `limits` may come from a plan or a template. */
+export type Definition = Partial<Resource<Amount>>;
+
+export interface Template extends Omit<Definition, "plan"> {
+  /** A prefix and `*`, such as `user:*`. A template without it is a plan. */
+  match?: string;
 }
 
-export interface TemplateView extends Template {
+/** The effective definition of a resource or a template. Its money is in millionths. */
+export interface DefinitionView extends Resource {
   name: string;
   version: number;
-  /** The number of instances that exist now. */
-  instances: number;
+  prices?: Record<string, number>;
+  /** The paths of the fields that it does not inherit, such as `limits.rpm.quota`. Needs RateQueue 0.8.0. */
+  own?: string[];
+  /** The template above an override or a nested template. */
+  follows?: string;
+  /** Lets a put of this view tell whether it has been edited. */
+  checksum?: string;
+  /** True if `queue.max_wait_ms` is unset, so that it applies only to acquires without a timeout. */
+  uncapped_waits?: boolean;
   warnings?: string[];
 }
+
+export interface TemplateView extends Omit<DefinitionView, "plan">, Pick<Template, "match"> {
+  /** The number of instances that exist now, and of the resources that have it as their plan. */
+  instances: number;
+}
+
+/** The options of every change of a definition. They need RateQueue 0.8.0. */
+export interface ChangeOptions {
+  /** Returns the result or throws the error of the change, without making it. */
+  dryRun?: boolean | undefined;
+  /**
+   * Allows a change that drops spend, the usage of a window of a day or more, or an instance's pause.
+   * Without it, such a change throws `Conflict` with the code `usage-would-be-lost`.
+   */
+  discardUsage?: boolean | undefined;
+}
+
+export interface PatchOptions extends ChangeOptions {
+  /** Changes only this version. */
+  ifVersion?: number | undefined;
+}
+
+export interface PutOptions extends PatchOptions {
+  /** Requires that the definition does not exist. */
+  createOnly?: boolean | undefined;
+  /** Every omitted field but `plan` follows the template, or has its default. Needs RateQueue 0.8.0. */
+  replace?: boolean | undefined;
+}
+
+/** The body of a patch. A `plan` of `null` leaves the plan. */
+export type Changes = Patch<Definition> & {
+  /** The own fields that follow the plan or template again, such as `limits.rpm.quota`, or `*` for all. */
+  follow?: readonly string[];
+};
 
 /** A JSON merge patch: `null` restores a default or removes a limit or a lane. A list is replaced. */
 export type Patch<T> = {
@@ -205,13 +261,10 @@ export interface Paused {
   cause: Open<"manual" | "throttled">;
 }
 
-export interface ResourceView extends Resource {
-  name: string;
-  version: number;
+export interface ResourceView extends DefinitionView {
   /** The template of which this is an instance. */
   template?: string;
   paused?: Paused;
-  warnings?: string[];
 }
 
 export interface Stats {

@@ -19,7 +19,8 @@ const load = { input: 50 };
 async function distant(t: TestContext, name: string, backgroundRelease?: boolean) {
   const near = connect(t, url).rq;
   const rpm = { kind: "rate", quota: 1000, window_ms: 60_000, cost: "one" } as const;
-  await near.resources.put(name, { limits: { ...TOKENS.limits, rpm }, prices: { input: 1e6, output: 1e6 } });
+  const prices = { input: 1e6, output: 1e6, cache_read: 1e6 };
+  await near.resources.put(name, { limits: { ...TOKENS.limits, rpm }, prices });
   const farUrl = await gateway(t, url, (path) => /release|extend/.test(path) && sleep(500));
   const held = async () => (await near.resources.stats(name)).held;
   return { near, farUrl, held, ...connect(t, farUrl, { backgroundRelease }) };

@@ -47,8 +47,8 @@ test("a round trip keeps the settings", async (t) => {
   ]) {
     assert.deepEqual(view, { ...view, ...settings, queue: { ...view.queue, fail_fast: true } });
   }
-  const patched = await rq.resources.patch("trip", { budgets: ["c"], prices: { cache_read: null } });
-  assert.deepEqual([patched.budgets, Object.keys(patched.prices ?? {})], [["c"], ["input", "output"]]);
+  const patched = await rq.resources.patch("trip", { budgets: ["c"], prices: { output: null } });
+  assert.deepEqual([patched.budgets, Object.keys(patched.prices ?? {})], [["c"], ["cache_read", "input"]]);
 });
 
 test("leases have their charges, and after a burst of releases their final spend", async (t) => {

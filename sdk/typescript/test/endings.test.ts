@@ -9,7 +9,7 @@ import { connect, serve, skipper, startNode, until, usedWhenIdle } from "./harne
 
 const { url } = await startNode();
 /** In millionths: 1,000 for a request, 1 for an input token and 10 for an output token. */
-const prices = { one: 1e9, input: 1e6, output: 1e7, cache_write: 2e6 };
+const prices = { one: 1e9, input: 1e6, output: 1e7, cache_read: 1e6, cache_write: 2e6 };
 const load = { input: 100, output: 100 };
 const messages = [{ role: "user", content: "abcd".repeat(10) }];
 const POST = { method: "POST", body: JSON.stringify({ max_tokens: 16_000, messages }) };

@@ -203,7 +203,9 @@ describe("feedback", { concurrency: 4 }, () => {
     lease.report({ input: 40 });
     await lease.release({ observed: { missing: { remaining: 1 } } });
     assert.equal((await usedWhenIdle(rq, "rejected")).input, 40);
-    for (const _ of [1, 2]) await rq.acquire("rejected", { load: { typo: 1 } }, () => {});
+    for (const _ of [1, 2]) {
+      await rq.acquire("rejected", { load: { input: 1 } }, (held) => held.report({ typo: 1 }));
+    }
     assert.equal(warnings.length, 2, warnings.join("\n"));
   });
 });

@@ -72,7 +72,7 @@ describe("older servers", { concurrency: 4 }, () => {
       const { rq } = await connectTo(t);
       const edited = { ...presets.openai({ rpm: 600 }), feedback: { max_pause_ms: 5 } };
       const { feedback, usage_days } = await rq.resources.put(`${server}-edited`, edited);
-      assert.deepEqual([feedback?.max_pause_ms, usage_days], [5, undefined]);
+      assert.deepEqual([feedback?.max_pause_ms, usage_days ?? 0], [5, 0]);
     });
 
     test(`${server}: the limits of a preset can be put and patched`, async (t) => {

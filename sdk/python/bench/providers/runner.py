@@ -32,7 +32,7 @@ GITHUB_RECIPE: Any = {
     "queue": {"max_wait_ms": 3_900_000},
     "feedback": {"max_pause_ms": 3_600_000},
 }
-PRICES = {"input": 2_500_000, "output": 10_000_000}
+PRICES = {"input": 2_500_000, "output": 10_000_000, "cache_read": 2_500_000}
 BUDGET: Any = {"limits": {"spend_per_month": {"kind": "rate", "quota": 10**12, "period": "month", "cost": "spend"}}}
 
 

@@ -20,7 +20,9 @@ from ._core.feedback import Observation
 from ._core.local import Local, local
 from ._core.names import name_part
 from ._core.resource import (
+    Amount,
     FeedbackSettings,
+    InheritingSettings,
     LaneChanges,
     LaneSettings,
     LeaseSettings,
@@ -60,12 +62,14 @@ from .errors import (
 
 __all__ = [
     "Acquire",
+    "Amount",
     "AuthError",
     "Client",
     "ConfigurationError",
     "Conflict",
     "Duration",
     "FeedbackSettings",
+    "InheritingSettings",
     "Installation",
     "LaneChanges",
     "LaneSettings",

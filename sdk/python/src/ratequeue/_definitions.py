@@ -6,7 +6,7 @@ import copy
 from collections.abc import Mapping
 from typing import Any, Callable, Optional
 
-from ._core import wire
+from ._core import admin, wire
 from ._core.effects import Flow
 from ._core.flows import Core
 from ._core.log import warn_once
@@ -30,8 +30,15 @@ def expand_limit(entry: Mapping[str, Any], quota: int) -> dict[str, Any]:
     return limit
 
 
-def put(core: Core, name: str, definition: Definition, build: Callable[[Definition], Request]) -> Flow[Response]:
+def put(
+    core: Core, kind: admin.Collection, name: str, definition: Definition, build: Callable[[Definition], Request]
+) -> Flow[Response]:
     """Sends the request that ``build`` makes of a definition."""
+    if isinstance(definition, Mapping) and (
+        definition.get("plan") or (kind is admin.TEMPLATES and "match" not in definition)
+    ):
+        # Plans need a later feature level, so their rejection is no reason to fall back.
+        return core.send(build(definition))
     return _write(definition, lambda body: _put(core, name, body, build))
 
 

@@ -139,5 +139,6 @@ class Conflict(ConfigurationError):
 
     ``code`` is ``"version-conflict"`` (the resource has changed, or already exists), ``"placement-conflict"`` (it is in
     another region), ``"idempotency-conflict"`` (the key was used for a different request), ``"template-conflict"`` (the
-    ``match`` is taken, or would change) or ``"template-in-use"`` (an instance has a lease).
+    ``match`` is taken or would change, or a definition that follows the template would become invalid),
+    ``"template-in-use"`` (an instance has a lease) or ``"usage-would-be-lost"`` (the change needs ``discard_usage``).
     """

@@ -1,4 +1,4 @@
-"""Resource definitions for common providers, with pacing, feedback and a maximum wait that suit saturation.
+"""Resource definitions for common providers, with pacing and feedback that suit saturation.
 
     client.resources.put("openai/gpt-4o", ratequeue.presets.openai(rpm=500, tpm=90_000))
 

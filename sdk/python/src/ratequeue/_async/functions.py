@@ -45,8 +45,8 @@ def acquire(
     ``resource``: a name, or a pool: a list of up to 16 names in order of preference. The first of them to be free grants the
     lease and becomes ``lease.resource``.
     ``load``: the size of the work, as an integer or as one integer per dimension.
-    ``timeout``: seconds to wait in the queue. 0 does not wait, and None waits for the resource's ``queue.max_wait_ms`` (one
-    minute by default). Unreachable nodes can add up to 5 s.
+    ``timeout``: seconds to wait in the queue. 0 does not wait. If the resource sets ``queue.max_wait_ms``, that is both the
+    default and the maximum. Otherwise the default is ten minutes. Unreachable nodes can add up to 5 s.
     ``priority``: 0 (first) to 9 (last).
     ``lane``: the tenant or kind of traffic, as any text, an integer or a UUID. Lanes of the same priority share the
     resource fairly.

@@ -11,6 +11,7 @@ from urllib.parse import quote, urlencode
 from ..errors import ConfigurationError
 from .durations import Duration
 from .names import Id
+from .resource import Amount
 from .wire import FEATURE_NOT_ENABLED, Request, check_amount, check_lane, check_name, milliseconds, new_key
 
 PAGE_SIZE = 1000
@@ -31,14 +32,24 @@ class Collection:
     def get(self, name: str, suffix: str = "") -> Request:
         return Request("GET", self.path(name) + suffix, subject=self._subject(name))
 
-    def put(self, name: str, body: Mapping[str, Any], if_version: Optional[int], create_only: bool) -> Request:
-        return self.write("PUT", name, body, {"if-none-match": "*"} if create_only else _if_match(if_version))
+    def put(
+        self,
+        name: str,
+        body: Mapping[str, Any],
+        if_version: Optional[int],
+        create_only: bool,
+        flags: Mapping[str, bool],
+    ) -> Request:
+        conditions = {"if-none-match": "*"} if create_only else _if_match(if_version)
+        return self.write("PUT", name, body, conditions, _flag_query(flags))
 
-    def patch(self, name: str, changes: Mapping[str, Any], if_version: Optional[int]) -> Request:
-        return self.write("PATCH", name, changes, _if_match(if_version))
+    def patch(
+        self, name: str, changes: Mapping[str, Any], if_version: Optional[int], flags: Mapping[str, bool]
+    ) -> Request:
+        return self.write("PATCH", name, changes, _if_match(if_version), _flag_query(flags))
 
-    def delete(self, name: str, force: bool = False) -> Request:
-        return self.write("DELETE", name, None, {}, "?force=true" if force else "")
+    def delete(self, name: str, **flags: bool) -> Request:
+        return self.write("DELETE", name, None, {}, _flag_query(flags))
 
     def page(self, cursor: Optional[str], **filters: Optional[str]) -> Request:
         return Request("GET", f"/v1/{self._kind}s{_page_query(cursor, **filters)}")
@@ -84,10 +95,10 @@ def usage(name: str, lane: Optional[Id]) -> Request:
     return RESOURCES.get(name, "/usage" + query)
 
 
-def set_usage(name: str, used: Mapping[str, int], lane: Optional[Id]) -> Request:
+def set_usage(name: str, used: Mapping[str, Amount], lane: Optional[Id]) -> Request:
     if not isinstance(used, Mapping):
         raise ConfigurationError(f"used is {used!r}: expected units by limit name, such as {{'tpm': 0}}")
-    body: dict[str, Any] = {"used": {limit: check_amount(f"used[{limit!r}]", units) for limit, units in used.items()}}
+    body: dict[str, Any] = {"used": {limit: _usage(limit, amount) for limit, amount in used.items()}}
     if lane is not None:
         body["lane"] = check_lane(lane)
     return RESOURCES.write("POST", name, body, {}, "/usage")
@@ -122,6 +133,23 @@ def _day(argument: str, day: Union[date, str, None]) -> Optional[str]:
     if isinstance(day, datetime) or not (day is None or isinstance(day, (date, str))):
         raise ConfigurationError(f"{argument} is {day!r}: expected a date without a time, or text such as '2026-12-01'")
     return None if day is None else str(day)
+
+
+def _usage(limit: str, amount: Amount) -> Amount:
+    # Only the server knows which limits count money.
+    return (
+        amount if isinstance(amount, str) else check_amount(f"used[{limit!r}]", amount, ", or currency such as '2.50'")
+    )
+
+
+def _flag_query(flags: Mapping[str, bool]) -> str:
+    """Returns the query of the flags that are set. An older server rejects a flag that it does not know."""
+    for flag, value in flags.items():
+        # The text "false" would otherwise discard usage.
+        if value not in (True, False, None):
+            raise ConfigurationError(f"{flag} is {value!r}: expected True or False")
+    query = urlencode({flag: "true" for flag, value in flags.items() if value})
+    return query and f"?{query}"
 
 
 def _if_match(version: Optional[int]) -> dict[str, str]:

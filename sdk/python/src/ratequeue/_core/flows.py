@@ -358,7 +358,7 @@ class Core:
                         raise
                     assert waiter is not None
                     polls.SLOTS.leave(waiter)
-                    request.renew(began + request.wait - self.clock())
+                    request.renew(self.clock() - began)
                     waiter, hold_ms, requeues = None, 0, requeues + 1
                     continue
                 except Unavailable as error:
@@ -706,7 +706,7 @@ class Core:
                 f"{unavailable} and the limits are unknown. Retry later, or pass limits to local()."
             )
 
-        until = began + min(request.wait, max(map(self._wait_max, limiters)))
+        until = began + min(request.wait, max(self._wait_max(name, request) for name in limiters))
         while True:
             wait = float("inf")
             for name, limiter in limiters.items():
@@ -759,10 +759,12 @@ class Core:
         else:
             self._stats.store({"name": resource, "limits": stats.get("limits")})
 
-    def _wait_max(self, resource: str) -> float:
-        """Returns the longest wait of a resource in seconds, as last known."""
-        wait_ms_max = ((self.known.get(resource) or {}).get("queue") or {}).get("max_wait_ms")
-        return float("inf") if wait_ms_max is None else wait_ms_max / 1000
+    def _wait_max(self, resource: str, request: AcquireRequest) -> float:
+        """Returns the seconds for which a resource, as last known, lets a request wait."""
+        view = self.known.get(resource) or {}
+        wait_ms_max = (view.get("queue") or {}).get("max_wait_ms")
+        is_uncapped = request.has_timeout and view.get("uncapped_waits")
+        return float("inf") if wait_ms_max is None or is_uncapped else wait_ms_max / 1000
 
     # Resources
 

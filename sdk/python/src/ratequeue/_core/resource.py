@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Literal, Optional, TypedDict
+from typing import Any, Literal, Optional, TypedDict, Union
 
 Algorithm = Literal["sliding_window", "token_bucket", "fixed_window"]
 Period = Literal["minute", "hour", "day", "week", "month"]
 Grants = Literal["committed", "fast"]
+Amount = Union[int, str]
+"""A number of units. Money is an integer of millionths, or currency as text with a decimal point, such as ``"2.50"``."""
 
 OPEN_QUOTA = 10**12
 """On an adaptive resource, a quota of at least this much means that the provider's quota is unknown."""
@@ -33,7 +35,7 @@ def open_limits(resource: Mapping[str, Any]) -> list[str]:
 
 class _Limit(TypedDict):
     kind: Literal["rate", "concurrency"]
-    quota: int
+    quota: Amount
     """Units per window, or units held at the same time."""
 
 
@@ -47,7 +49,7 @@ class LimitSettings(_Limit, total=False):
     time_zone: str
     """The IANA time zone of ``period`` (default ``"UTC"``)."""
     algorithm: Algorithm
-    burst: int
+    burst: Amount
     """Capacity of a token bucket."""
     preset_burst: int
     """The burst that a preset chose. Unless you set another ``burst``, no window admits more than ``quota``."""
@@ -65,7 +67,7 @@ class QueueSettings(TypedDict, total=False):
     max_waiting: int
     """Maximum number of waiters (default 10,000)."""
     max_wait_ms: int
-    """Maximum wait in milliseconds (default 60,000)."""
+    """Maximum wait in milliseconds. If it is unset, an acquire waits for its ``timeout``, or ten minutes without one."""
     claim_ms: int
     """Milliseconds within which a disconnected waiter must claim its grant before it lapses: 0 to 60,000 (default 5,000).
     With 0, disconnected waiters are skipped.
@@ -95,25 +97,26 @@ class FeedbackSettings(TypedDict, total=False):
 
 
 class LaneSettings(TypedDict, total=False):
-    """The settings of one lane, or under a prefix such as ``"pro:*"`` or ``"*"`` of each other lane that has it."""
+    """The settings of one lane, or under a prefix such as ``"pro:*"`` or ``"*"`` of each other lane that has it.
+
+    An omitted field comes from the entries of shorter prefixes. An empty ``max`` means no ceiling.
+    """
 
     weight: int
     """Share of the granted load while lanes compete: 1 (default) to 1,000."""
-    max: Mapping[str, int]
+    max: Mapping[str, Amount]
     """The most that the lane may use, by limit name."""
-    reserve: Mapping[str, int]
+    reserve: Mapping[str, Amount]
     """The units that other lanes cannot take, by limit name."""
     max_waiting: int
     """Maximum number of waiters in the lane."""
 
 
-class _Resource(TypedDict):
-    limits: Mapping[str, LimitSettings]
+class InheritingSettings(TypedDict, total=False):
+    """A definition whose limits come from a plan or a template, such as ``{"plan": "pro"}``."""
 
-
-class ResourceSettings(_Resource, total=False):
-    """A resource definition. Omitted fields take the server's defaults."""
-
+    plan: str
+    """The template that this resource follows, whatever its name; ``""`` for none. A template cannot have a plan."""
     placement: str
     """The region that owns the resource, or ``"global"``."""
     grants: Grants
@@ -128,24 +131,30 @@ class ResourceSettings(_Resource, total=False):
     """
     shadow_budgets: Sequence[str]
     """Budgets that are charged, but reject nothing. Both lists together have at most 4 entries."""
-    prices: Mapping[str, int]
-    """Millionths of the currency per million units, by dimension: 2.50 per million tokens is ``2_500_000``."""
+    prices: Mapping[str, Amount]
+    """The price of a million units, by dimension: ``"2.50"``, or in millionths ``2_500_000``."""
     usage_days: int
-    """Days for which daily usage is kept: 0 (default) to 400."""
+    """Days for which daily usage is kept: 0 to 400 (default 35 with prices or budgets, and otherwise 0)."""
     regional_copies: bool
     """Lets regional resources use this global budget, each through a copy in its region."""
+
+
+class ResourceSettings(InheritingSettings):
+    """A definition with all of its limits. :meth:`Resources.put` describes the effect of an omitted field."""
+
+    limits: Mapping[str, LimitSettings]
 
 
 class LimitChanges(TypedDict, total=False):
     """Changes to one limit. None restores the server's default."""
 
     kind: Literal["rate", "concurrency"]
-    quota: int
+    quota: Amount
     window_ms: Optional[int]
     period: Optional[Period]
     time_zone: Optional[str]
     algorithm: Optional[Algorithm]
-    burst: Optional[int]
+    burst: Optional[Amount]
     preset_burst: Optional[int]
     overdraft: Optional[bool]
     cost: Optional[str]
@@ -156,14 +165,20 @@ class LaneChanges(TypedDict, total=False):
     """Changes to one lane. None restores the default, or removes a ceiling or a reserve."""
 
     weight: Optional[int]
-    max: Optional[Mapping[str, Optional[int]]]
-    reserve: Optional[Mapping[str, Optional[int]]]
+    max: Optional[Mapping[str, Optional[Amount]]]
+    reserve: Optional[Mapping[str, Optional[Amount]]]
     max_waiting: Optional[int]
 
 
 class ResourceChanges(TypedDict, total=False):
-    """A JSON merge patch for a resource. Omitted fields are unchanged, and a limit or lane set to None is removed."""
+    """A JSON merge patch for a resource. Omitted fields are unchanged, and a limit or lane set to None is removed.
 
+    ``follow`` lists the own fields that follow the plan or template again, such as ``"limits.rpm.quota"``, or ``"*"`` for
+    all of them. A ``plan`` of None leaves the plan.
+    """
+
+    plan: Optional[str]
+    follow: Sequence[str]
     limits: Mapping[str, Optional[LimitChanges]]
     grants: Optional[Grants]
     queue: Optional[QueueSettings]
@@ -172,6 +187,6 @@ class ResourceChanges(TypedDict, total=False):
     lanes: Optional[Mapping[str, Optional[LaneChanges]]]
     budgets: Optional[Sequence[str]]
     shadow_budgets: Optional[Sequence[str]]
-    prices: Optional[Mapping[str, Optional[int]]]
+    prices: Optional[Mapping[str, Optional[Amount]]]
     usage_days: Optional[int]
     regional_copies: Optional[bool]

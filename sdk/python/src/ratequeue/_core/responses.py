@@ -186,7 +186,8 @@ _DETAILS = {
     "resource-not-found": "The resource does not exist. Create it with client.resources.put, or a template for it.",
     "limit-exceeded": "The load cannot be granted now and timeout is 0. Set a timeout to wait, or try again after retry_after.",
     "paused": "The resource is paused and timeout is 0. Set a timeout to wait, or try again after retry_after.",
-    "wait-timeout": "The lease was not granted in time. Use a longer timeout, or raise the resource's queue.max_wait_ms.",
+    "wait-timeout": "The lease was not granted in time. Use a longer timeout, and raise the resource's "
+    "queue.max_wait_ms if it is set.",
 }
 _BUDGET_DETAILS = {
     "limit-exceeded": "The budget {} cannot fit the load. A request never waits for a budget: raise it, or try again after "
@@ -216,6 +217,7 @@ _BY_CODE: dict[str, type[RateQueueError]] = {
     "template-not-found": NotFound,
     "template-conflict": Conflict,
     "template-in-use": Conflict,
+    "usage-would-be-lost": Conflict,
     "version-conflict": Conflict,
     "placement-conflict": Conflict,
     "idempotency-conflict": Conflict,

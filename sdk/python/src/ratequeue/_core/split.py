@@ -152,7 +152,7 @@ class SplitAcquire(Generic[G]):
     def _wait(self, part: Part, seconds: float) -> Flow[Optional[G]]:
         while True:
             queue, since = self._queue(part), self._clock()
-            left = max(self._began + self._request.wait - since, 0.001)
+            left = self._request.wait_left(since - self._began)
             try:
                 queue.waiters.add(self)
                 grant = yield from self._send(part, left, seconds)

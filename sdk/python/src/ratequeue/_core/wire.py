@@ -155,14 +155,23 @@ class AcquireRequest:
     whole_pool: tuple[str, ...] = ()
     """The resources, and any members that a wrapped pool has left out."""
 
+    @property
+    def has_timeout(self) -> bool:
+        """False for the largest wait, which leaves the timeout to the resource."""
+        return self.wait < DURATION_MS_MAX / 1000
+
+    def wait_left(self, elapsed: float) -> float:
+        """Returns the seconds to wait in a new queue position. Any less than the largest wait would count as a timeout."""
+        return max(self.wait - elapsed, 0.001) if self.has_timeout else self.wait
+
     def for_part(self, resources: tuple[str, ...], wait: float) -> AcquireRequest:
         """Returns a new request for some members of a pool."""
         fields = {**self.fields, "wait_ms": min(math.ceil(wait * 1000), DURATION_MS_MAX)}
         return replace(self, resources=resources, key=new_key(), fields=fields, wait=wait)
 
-    def renew(self, wait_left: float) -> None:
+    def renew(self, elapsed: float) -> None:
         """Makes this a request for a new queue position."""
-        self.key, self.fields = new_key(), {**self.fields, "wait_ms": math.ceil(wait_left * 1000)}
+        self.key, self.fields = new_key(), {**self.fields, "wait_ms": math.ceil(self.wait_left(elapsed) * 1000)}
 
     @property
     def name(self) -> str:

@@ -16,7 +16,7 @@ from .._core.admin import Resource
 from .._core.durations import Duration
 from .._core.flows import Core
 from .._core.names import Id
-from .._core.resource import ResourceChanges, ResourceSettings
+from .._core.resource import Amount, InheritingSettings, ResourceChanges, ResourceSettings
 from .._core.settings import RETRY_TIMEOUT, TRY_RETRY_TIMEOUT, CaFile, OnUnavailable, OnWait, Settings, Urls, settings
 from .._core.wire import Load, Request, Response, Target, check_name
 from .._limited import LoadOf
@@ -32,6 +32,12 @@ if TYPE_CHECKING:
 class Resources:
     """Manages resources. Definitions and results have the JSON shape of the HTTP API.
 
+    :meth:`put`, :meth:`patch` and :meth:`delete` take these arguments, which need RateQueue 0.8.0:
+
+    ``dry_run``: returns the result or raises the error of the change, without making it.
+    ``discard_usage``: allows a change that drops spend, the usage of a window of a day or more, or an instance's pause.
+    Without it, such a change raises :class:`Conflict` with the code ``"usage-would-be-lost"``.
+
     Every method can also raise :class:`Unavailable` and :class:`AuthError`.
     """
 
@@ -41,34 +47,63 @@ class Resources:
     def put(
         self,
         name: str,
-        resource: ResourceSettings,
+        resource: Union[ResourceSettings, InheritingSettings],
         *,
         if_version: Optional[int] = None,
         create_only: bool = False,
+        replace: bool = False,
+        dry_run: bool = False,
+        discard_usage: bool = False,
     ) -> Resource:
-        """Creates or replaces a resource (see :class:`ratequeue.ResourceSettings`), and returns it.
+        """Creates or changes a resource (see :class:`ratequeue.ResourceSettings`), and returns it.
+
+        ``limits`` is complete. An omitted ``plan``, ``budgets``, ``shadow_budgets``, ``prices``, ``lanes``, ``usage_days`` or
+        ``regional_copies`` stays as it is, and an empty value such as ``[]`` removes it. With ``replace``, every omitted field
+        but ``plan`` follows the template or has its default. A result of :meth:`get` keeps its inheritance, except for the
+        values that you have edited.
 
         ``if_version`` requires that version, and ``create_only`` requires that the resource does not exist. Raises
         :class:`Conflict` if the condition fails or the resource is in another region, and :class:`ConfigurationError`.
         A cluster older than 0.3.0 gets a preset in its 0.2.0 form, with a warning.
         """
-        return self._client._cached(self._client._put(admin.RESOURCES, name, resource, if_version, create_only))
+        flags = {"replace": replace, "dry_run": dry_run, "discard_usage": discard_usage}
+        return self._changed(
+            self._client._put(admin.RESOURCES, name, resource, if_version, create_only, flags), dry_run
+        )
 
     def get(self, name: str) -> Resource:
-        """Returns a resource. Raises :class:`NotFound`."""
+        """Returns the effective definition of a resource. Raises :class:`NotFound`.
+
+        ``own`` lists the paths of the fields that it sets itself. The others come from its ``plan``, or from the template in
+        ``follows`` or, for an instance, in ``template``. ``uncapped_waits`` is True if ``queue.max_wait_ms`` is unset.
+        """
         return self._client._read(admin.RESOURCES.get(name))
 
-    def patch(self, name: str, changes: ResourceChanges, *, if_version: Optional[int] = None) -> Resource:
+    def patch(
+        self,
+        name: str,
+        changes: ResourceChanges,
+        *,
+        if_version: Optional[int] = None,
+        dry_run: bool = False,
+        discard_usage: bool = False,
+    ) -> Resource:
         """Applies a JSON merge patch, in which None removes a field, and returns the resource.
 
-        Raises :class:`NotFound` and the errors of :meth:`put`.
+        The fields that it does not name go on following the plan or template. Raises :class:`NotFound` and the errors of
+        :meth:`put`.
         """
-        return self._client._cached(self._client._patch(admin.RESOURCES, name, changes, if_version))
+        flags = {"dry_run": dry_run, "discard_usage": discard_usage}
+        return self._changed(self._client._patch(admin.RESOURCES, name, changes, if_version, flags), dry_run)
 
-    def delete(self, name: str) -> None:
-        """Deletes a resource and its leases. Its waiters get an error. Raises :class:`NotFound`."""
-        self._client._read(admin.RESOURCES.delete(name))
-        self._client._core.known.forget(name)
+    def delete(self, name: str, *, dry_run: bool = False, discard_usage: bool = False) -> None:
+        """Deletes a resource and its leases, and fails its waiters. An override returns to its template instead.
+
+        Raises :class:`NotFound` and :class:`Conflict`.
+        """
+        self._client._read(admin.RESOURCES.delete(name, dry_run=dry_run, discard_usage=discard_usage))
+        if not dry_run:
+            self._client._core.known.forget(name)
 
     def pause(self, name: str, duration: Optional[Duration] = None, *, reason: Optional[str] = None) -> Resource:
         """Stops all grants for ``duration`` seconds, or until :meth:`resume`, and returns the resource.
@@ -88,10 +123,10 @@ class Resources:
         """
         return self._client._read(admin.usage(name, lane))
 
-    def set_usage(self, name: str, used: Mapping[str, int], *, lane: Optional[Id] = None) -> dict[str, Any]:
+    def set_usage(self, name: str, used: Mapping[str, Amount], *, lane: Optional[Id] = None) -> dict[str, Any]:
         """Replaces the usage of rate limits, or of the ceilings of ``lane``, and returns the new :meth:`usage`.
 
-        Needs RateQueue 0.3.0. Raises :class:`NotFound` and :class:`ConfigurationError`.
+        Write spend as currency, such as ``"2.50"``. Raises :class:`NotFound` and :class:`ConfigurationError`.
         """
         return self._client._read(admin.set_usage(name, used, lane))
 
@@ -102,9 +137,16 @@ class Resources:
         """
         return self._client._pages(functools.partial(admin.RESOURCES.page, prefix=prefix, template=template))
 
+    def _changed(self, response: Response, dry_run: bool) -> Resource:
+        # The local fallback and wrapped clients act on the cached definition.
+        return responses.view(response) if dry_run else self._client._cached(response)
+
 
 class Templates:
     """Manages templates. The first acquire of a name that matches a template creates a resource from it, an *instance*.
+
+    A template without ``match`` is a *plan*, which applies to the resources that name it as their ``plan``. ``dry_run`` and
+    ``discard_usage`` are as in :class:`Resources`.
 
     Every method can also raise :class:`Unavailable` and :class:`AuthError`.
     """
@@ -115,34 +157,48 @@ class Templates:
     def put(
         self,
         name: str,
-        template: ResourceSettings,
+        template: Union[ResourceSettings, InheritingSettings],
         *,
         match: Optional[str] = None,
         if_version: Optional[int] = None,
         create_only: bool = False,
+        replace: bool = False,
+        dry_run: bool = False,
+        discard_usage: bool = False,
     ) -> Resource:
-        """Creates or replaces a template, and returns it. Existing instances follow at once and keep their usage.
+        """Creates or changes a template, and returns it. The resources that follow it change at once and keep their usage.
 
-        ``match`` is a prefix and ``*``, such as ``"user:*"``. It may instead be a field of ``template``. The conditions and
-        errors are those of :meth:`Resources.put`.
+        ``match`` is a prefix and ``*``, such as ``"user:*"``. It may instead be a field of ``template``, and a plan has none.
+        The other arguments and the errors are those of :meth:`Resources.put`.
         """
         body = template if match is None else {**template, "match": match}
-        return responses.view(self._client._put(admin.TEMPLATES, name, body, if_version, create_only))
+        flags = {"replace": replace, "dry_run": dry_run, "discard_usage": discard_usage}
+        return responses.view(self._client._put(admin.TEMPLATES, name, body, if_version, create_only, flags))
 
     def get(self, name: str) -> Resource:
-        """Returns a template, with the number of its ``instances``. Raises :class:`NotFound`."""
+        """Returns a template, with the number of its ``instances`` and of the members of its plan. Raises :class:`NotFound`."""
         return self._view(admin.TEMPLATES.get(name))
 
-    def patch(self, name: str, changes: ResourceChanges, *, if_version: Optional[int] = None) -> Resource:
+    def patch(
+        self,
+        name: str,
+        changes: ResourceChanges,
+        *,
+        if_version: Optional[int] = None,
+        dry_run: bool = False,
+        discard_usage: bool = False,
+    ) -> Resource:
         """Applies a JSON merge patch, and returns the template. Raises :class:`NotFound` and the errors of :meth:`put`."""
-        return responses.view(self._client._patch(admin.TEMPLATES, name, changes, if_version))
+        flags = {"dry_run": dry_run, "discard_usage": discard_usage}
+        return responses.view(self._client._patch(admin.TEMPLATES, name, changes, if_version, flags))
 
-    def delete(self, name: str, *, force: bool = False) -> None:
+    def delete(self, name: str, *, force: bool = False, dry_run: bool = False, discard_usage: bool = False) -> None:
         """Deletes a template and its instances, unless an enclosing template takes them over.
 
-        Raises :class:`NotFound`, and without ``force`` :class:`Conflict` if an instance has a lease.
+        The definitions that followed it keep their settings. Raises :class:`NotFound`, and without ``force``
+        :class:`Conflict` if an instance has a lease.
         """
-        self._view(admin.TEMPLATES.delete(name, force))
+        self._view(admin.TEMPLATES.delete(name, force=force, dry_run=dry_run, discard_usage=discard_usage))
 
     def list(self) -> Iterator[Resource]:
         """Iterates over all templates in name order, fetching pages as needed."""
@@ -365,16 +421,27 @@ class Client:
         return runner.run(self._core.resource(name, fresh))
 
     def _put(
-        self, kind: admin.Collection, name: str, body: Mapping[str, Any], if_version: Optional[int], create_only: bool
+        self,
+        kind: admin.Collection,
+        name: str,
+        body: Mapping[str, Any],
+        if_version: Optional[int],
+        create_only: bool,
+        flags: Mapping[str, bool],
     ) -> Response:
-        build = functools.partial(kind.put, name, if_version=if_version, create_only=create_only)
+        build = functools.partial(kind.put, name, if_version=if_version, create_only=create_only, flags=flags)
         runner = self._runners.current()
-        return runner.run(_definitions.put(self._core, name, body, build))
+        return runner.run(_definitions.put(self._core, kind, name, body, build))
 
     def _patch(
-        self, kind: admin.Collection, name: str, changes: Mapping[str, Any], if_version: Optional[int]
+        self,
+        kind: admin.Collection,
+        name: str,
+        changes: Mapping[str, Any],
+        if_version: Optional[int],
+        flags: Mapping[str, bool],
     ) -> Response:
-        build = functools.partial(kind.patch, name, if_version=if_version)
+        build = functools.partial(kind.patch, name, if_version=if_version, flags=flags)
         runner = self._runners.current()
         return runner.run(_definitions.patch(self._core, changes, build))
 
