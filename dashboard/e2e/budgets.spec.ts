@@ -35,6 +35,7 @@ test("a resource, an instance and a template show their settings, and an edit ke
     await expect(page.locator(".accounting dd")).toHaveText([
       "tenant:{lane}",
       "user:{metadata.user}",
+      "cache_read 1.25",
       "input 2.50",
       "output 10.00",
       "Kept for 35 days",

@@ -70,7 +70,7 @@ export class Worker {
     return `${this.url}/v1/resources/${encodeURIComponent(name)}${rest}`;
   }
 
-  /** Creates or replaces. */
+  /** Creates a resource, or replaces its limits. */
   async put(
     name: string,
     limits: Record<string, unknown>,
@@ -79,9 +79,10 @@ export class Worker {
     await read(await this.#send(this.#resource(name), "PUT", { limits, ...more }));
   }
 
+  /** A template without `match` is a plan. */
   async putTemplate(
     name: string,
-    match: string,
+    match: string | undefined,
     limits: Record<string, unknown>,
     more: Record<string, unknown> = {},
   ): Promise<void> {
@@ -105,10 +106,12 @@ export class Worker {
       items: [],
     }));
     for (const { name } of templates.items) {
-      await this.#send(`${this.url}/v1/templates/${name}?force=true`, "DELETE", undefined);
+      await this.#send(`${this.url}/v1/templates/${name}?force=true&discard_usage=true`, "DELETE", undefined);
     }
     const { items } = await read<{ items: { name: string }[] }>(await fetch(`${this.url}/v1/resources`));
-    await Promise.all(items.map(({ name }) => this.#send(this.#resource(name), "DELETE", undefined)));
+    await Promise.all(
+      items.map(({ name }) => this.#send(this.#resource(name, "?discard_usage=true"), "DELETE", undefined)),
+    );
     if (items.length > 0) await this.deleteAll();
   }
 

@@ -30,8 +30,8 @@ test("three regions share a budget: its row, its usage, its rejections and overd
     const [euNode, usNode] = cluster.nodes as [Node, Node];
     const [eu, us] = [new Worker(euNode.url), new Worker(usNode.url)];
     await eu.putTemplate("tenants", "tenant:*", spendPerMonth(10), COPIED);
-    await eu.put("eu-model", MODEL_LIMITS, MODEL_SETTINGS);
-    await us.put("us-model", MODEL_LIMITS, MODEL_SETTINGS);
+    await eu.put("eu-model", MODEL_LIMITS, { ...MODEL_SETTINGS, placement: "eu" });
+    await us.put("us-model", MODEL_LIMITS, { ...MODEL_SETTINGS, placement: "us" });
     const reject = (worker: Worker, name: string, lane: string) =>
       expect(worker.acquire(name, { lane, load: LOAD })).rejects.toThrow(`Budget tenant:${lane}`);
     const figure = (on: Page, name: string) =>
@@ -128,7 +128,7 @@ test("an edit keeps the setting, and can remove and add it", async ({ page, work
   await edit(page, () => field.selectOption("off"));
   await expect(card).toHaveCount(0);
   await expect(page.locator(".facts")).not.toContainText("copies");
-  expect(await worker.get("/v1/resources/tenant:acme")).not.toHaveProperty("regional_copies");
+  expect(await worker.get("/v1/resources/tenant:acme")).toMatchObject({ regional_copies: false });
   await edit(page, () => field.selectOption("on"));
   await expect(card).toBeVisible();
 });

@@ -193,7 +193,7 @@ test("an unreachable region is named, and the totals become lower bounds", async
     const [eu, us] = cluster.nodes as [Node, Node];
     for (const [i, node] of [eu, us].entries()) {
       const worker = new Worker(node.url);
-      await worker.put(`model-${i}`, MODEL_LIMITS, { usage_days: 1 });
+      await worker.put(`model-${i}`, MODEL_LIMITS, { usage_days: 1, placement: ["eu", "us"][i] });
       await spend(worker, `model-${i}`, "acme");
     }
     await page.goto(`${cluster.page(eu)}/#/usage`);

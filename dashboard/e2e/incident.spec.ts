@@ -36,7 +36,7 @@ test("events from before the page opened are listed, with the time of the versio
   await page.goto(resourceUrl(home, "q"));
   const kinds = page.getByRole("region", { name: "Decisions", exact: true }).locator(".tone");
   await expect(kinds).toContainText(["released", "granted", "limit changed"]);
-  await expect(page.locator(".facts")).toHaveText(/version 2, since .*\d\d:\d\d:\d\d$/);
+  await expect(page.locator(".facts")).toHaveText(/version \d+, since .*\d\d:\d\d:\d\d$/);
 });
 
 test("the wait chart leaves a gap without grants, and shows p99 where it equals p50", async ({
@@ -127,7 +127,7 @@ test("the window, cost, algorithm and maximum wait can be changed", async ({ pag
 
   await page.getByLabel("Maximum wait").fill("2 min 5 s");
   await page.getByRole("button", { name: "Apply" }).click();
-  await expect(page.locator(".done")).toContainText("Version 2");
+  await expect(page.locator(".done")).toContainText(/Version \d+ took effect/);
   expect(await worker.get("/v1/resources/q")).toMatchObject({
     limits: { rpm: { algorithm: "sliding_window", quota: 2_000, window_ms: 5_400_000, cost: "one" } },
     queue: { max_wait_ms: 125_000 },

@@ -30,22 +30,21 @@ test("a lane keeps what it inherited, and removing its ceiling grants its waiter
   await page.goto(resourceUrl(home, "llm"));
 
   await button(page, "Change the lane <b>a|1").click();
-  await fill(page, { Weight: "5", "Reserve of tpm": "20k" });
-  await expect(page.locator(".preview")).toContainText("<b>a|1 gets a copy of the settings of *");
-  await apply(page, {});
+  await apply(page, { Weight: "5", "Reserve of tpm": "20k" });
   expect((await worker.get<Resource>("/v1/resources/llm")).lanes).toEqual({
     "*": others,
     [lane]: { ...others, weight: 5, reserve: { tpm: 20_000 } },
   });
   expect(await worker.get("/v1/resources/llm/stats")).toMatchObject({ held: 1, queue_depth: 1 });
 
-  await expect(page.locator(".facts")).toContainText("version 2");
+  const settings = page.locator(`[data-lane="${lane}"] .muted`);
+  await expect(settings).toContainText("reserves tpm 20,000");
   await button(page, "Change the lane <b>a|1").click();
   await apply(page, { "Ceiling of slots": "" });
   await granted;
   expect(await worker.get("/v1/resources/llm/stats")).toMatchObject({ held: 2, queue_depth: 0 });
 
-  await expect(page.locator(".facts")).toContainText("version 3");
+  await expect(settings).not.toContainText("at most");
   await button(page, "Remove the lane <b>a|1").click();
   await expect(page.locator(".preview")).toContainText("<b>a|1 then follows the settings of *");
   await apply(page, {});

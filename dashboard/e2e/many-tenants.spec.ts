@@ -116,7 +116,9 @@ test.describe("with 2,000 tenants", { tag: "@release" }, () => {
     await page.getByLabel("Budget to charge").fill("team:{lane}");
     await button(page, "Create").click();
     await expect(page.getByLabel("Output price")).toHaveAccessibleDescription(/Enter a price/);
+    await expect(page.getByLabel("Cached input price")).toHaveAccessibleDescription(/Enter a price/);
     await page.getByLabel("Output price").fill("10");
+    await page.getByLabel("Cached input price").fill("1.25");
     await button(page, "Create").click();
     await expect(page.locator("h1")).toHaveText("openai");
 
@@ -127,7 +129,7 @@ test.describe("with 2,000 tenants", { tag: "@release" }, () => {
     expect(await request()).toContain("Budget team:red");
   });
 
-  test("the server's warnings about a mistyped tenant and a tiny cap are shown", async ({ page }) => {
+  test("the server's warning about a mistyped tenant is shown, and a tiny cap is saved", async ({ page }) => {
     await admin.putTemplate("users", "user:*", spendPerMonth(100));
     await page.goto(resourceUrl(site, "user:Acme"));
     await expect(page.getByText("check its spelling")).toBeVisible();
@@ -144,6 +146,8 @@ test.describe("with 2,000 tenants", { tag: "@release" }, () => {
     await button(page, "Change limits").click();
     await page.getByLabel("Quota").fill("0.0005");
     await button(page, "Apply").click();
-    await expect(warning).toContainText(/Warning: .*millionths/);
+    await expect
+      .poll(() => admin.get("/v1/templates/users"))
+      .toMatchObject({ limits: { spend_per_month: { quota: 500 } } });
   });
 });

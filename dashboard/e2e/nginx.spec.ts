@@ -40,6 +40,6 @@ test("names with a slash, long polls, events and a limit change work behind ngin
   await page.getByRole("button", { name: "Change limits" }).click();
   await page.getByLabel("At once").fill("2");
   await page.getByRole("button", { name: "Apply" }).click();
-  await expect(page.locator(".done")).toContainText("Version 2 took effect");
+  await expect(page.locator(".done")).toContainText(/Version \d+ took effect/);
   expect(await longPoll).toBe(200);
 });

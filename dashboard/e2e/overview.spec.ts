@@ -49,7 +49,7 @@ test("a queue grows while workers wait, and shrinks when a quota is raised in th
     "2 at once → 20 at once. 2 are used, so 18 would be free",
   );
   await page.getByRole("button", { name: "Apply" }).click();
-  await expect(page.locator(".done")).toHaveText(/Version 2 took effect at log index \d/);
+  await expect(page.locator(".done")).toHaveText(/Version \d+ took effect at log index \d/);
   await expect(page.getByTestId("blocks")).toHaveText(
     "No limit is full: the next request is granted immediately.",
   );

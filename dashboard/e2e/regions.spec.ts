@@ -29,7 +29,7 @@ test("distant regions: rates, round trips, the leader, a broken link and a lost 
 
     await test.step("another region's rate lasts from one poll to the next", async () => {
       const worker = new Worker(us.url);
-      await worker.put("far", perMinute("rpm", 1_000));
+      await worker.put("far", perMinute("rpm", 1_000), { placement: "us" });
       await page.clock.install();
       await page.goto(cluster.page(eu));
       await expect(rate).toHaveText("0/s");

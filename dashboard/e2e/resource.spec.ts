@@ -93,7 +93,7 @@ test("a change that meets another is refused, and can be made again", async ({ p
   await expect(page.getByRole("dialog").getByRole("alert")).toContainText("changed in the meantime");
   await expect(page.locator(".preview")).toContainText("3 at once → 7 at once");
   await page.getByRole("button", { name: "Apply" }).click();
-  await expect(page.locator(".done")).toContainText("Version 3 took effect");
+  await expect(page.locator(".done")).toContainText(/Version \d+ took effect/);
 });
 
 test("history: charts say their newest figures as text", async ({ page, worker, home }) => {

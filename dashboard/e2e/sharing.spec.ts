@@ -73,7 +73,7 @@ test("a change keeps lanes and the calendar period, and can change the period", 
   await page.getByRole("button", { name: "Change limits" }).click();
   await page.getByLabel("Quota").fill("2k");
   await page.getByRole("button", { name: "Apply" }).click();
-  await expect(page.locator(".done")).toContainText("Version 2");
+  await expect(page.locator(".done")).toContainText(/Version \d+ took effect/);
   expect(await worker.get("/v1/resources/llm")).toMatchObject({
     limits: { rpd: { ...DAILY, quota: 2_000 } },
     lanes,

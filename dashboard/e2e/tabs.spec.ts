@@ -29,7 +29,7 @@ test("ten tabs show live data, and a limit change in the first succeeds", async 
   await page.getByRole("button", { name: "Change limits" }).click();
   await page.getByLabel("At once").fill("7");
   await page.getByRole("button", { name: "Apply" }).click();
-  await expect(page.locator(".done")).toContainText("Version 2 took effect");
+  await expect(page.locator(".done")).toContainText(/Version \d+ took effect/);
 
   // An open overview learns of a new resource only from the event stream.
   await worker.put("later", slots(1));

@@ -18,8 +18,8 @@ test.use({ ignoreHTTPSErrors: true, timezoneId: "UTC" });
 test.slow();
 
 /** Queues requests until the node has sampled them, and then ends them. */
-async function incident(worker: Worker, name: string, waiting: number): Promise<void> {
-  await worker.putTemplate(name, `${name}*`, slots(1));
+async function incident(worker: Worker, placement: string, name: string, waiting: number): Promise<void> {
+  await worker.putTemplate(name, `${name}*`, slots(1), { placement });
   const leases = await Promise.all(Array.from({ length: waiting + 1 }, () => worker.acquire(name)));
   const sampled = (depth: number) =>
     until(async () => {
@@ -39,8 +39,8 @@ test("find last night's longest queue, after every node has restarted", async ({
     const [eu, us] = cluster.nodes as [Node, Node];
     test.skip(!readFileSync(`/proc/${eu.process.pid}/maps`, "utf8").includes("faketime"), "a static binary");
     await Promise.all([
-      incident(new Worker(eu.url), "render", 4),
-      incident(new Worker(us.url), "export", 17),
+      incident(new Worker(eu.url), "eu", "render", 4),
+      incident(new Worker(us.url), "us", "export", 17),
     ]);
     await Promise.all(cluster.nodes.map((node) => node.kill("SIGTERM")));
     for (const node of cluster.nodes) {
@@ -94,8 +94,8 @@ test("find a tenant, raise its cap, pause it, and return it to the template", as
       placement: "global",
       regional_copies: true,
     });
-    await eu.put("eu-model", MODEL_LIMITS, MODEL_SETTINGS);
-    await us.putTemplate("us", "us/*", MODEL_LIMITS, MODEL_SETTINGS);
+    await eu.put("eu-model", MODEL_LIMITS, { ...MODEL_SETTINGS, placement: "eu" });
+    await us.putTemplate("us", "us/*", MODEL_LIMITS, { ...MODEL_SETTINGS, placement: "us" });
     await spend(eu, "eu-model", "acme", "globex");
     await spend(us, "us/a", "acme");
     await spend(us, "us/b", "acme");

@@ -9,7 +9,7 @@ export const spendPerMonth = (amount: number) => ({
 export const MODEL_LIMITS = perMinute("tpm", 10_000_000_000);
 export const MODEL_SETTINGS = {
   budgets: ["tenant:{lane}"],
-  prices: { input: 2_500_000, output: 10_000_000 },
+  prices: { input: 2_500_000, output: 10_000_000, cache_read: 1_250_000 },
   usage_days: 35,
 };
 

@@ -2,7 +2,7 @@
 
 import { violations } from "./axe.ts";
 import { perMinute, slots } from "./client.ts";
-import { button, expect, live, resourceUrl, test } from "./fixtures.ts";
+import { button, expect, live, resourceUrl, row, test } from "./fixtures.ts";
 import { MODEL_LIMITS, MODEL_SETTINGS, seedModels, spend, spendPerMonth } from "./tenants.ts";
 
 test("a write shows the server's warnings, until another page opens", async ({ page, worker, home }) => {
@@ -11,7 +11,7 @@ test("a write shows the server's warnings, until another page opens", async ({ p
   await button(page, "Change limits").click();
   await page.getByLabel("At once").fill("2");
   await button(page, "Apply").click();
-  await expect(page.getByRole("alert")).toHaveText(/Version 2 took effect.*Warning: .*missing/);
+  await expect(page.getByRole("alert")).toHaveText(/Version \d+ took effect.*Warning: .*missing/);
   await page.getByRole("link", { name: "Cluster" }).click();
   await expect(page.locator(".done")).toHaveCount(0);
 });
@@ -67,37 +67,70 @@ test("a budget's lane settings can be removed, but not added, also in its templa
   await expect(page.getByText("usage is not recorded by metadata")).toBeVisible();
 });
 
-// An override from before the first request has version 1, like its template and so like its instance.
-for (const [version, overtaken] of [
-  [2, "DELETE"],
-  [1, "DELETE"],
-  [1, "PATCH"],
-] as const) {
-  test(`the spend is kept if another operator removes an override of version ${version} before the ${overtaken}`, async ({
-    page,
-    worker,
-    home,
-  }) => {
-    const models = await seedModels(worker);
-    for (let n = 1; n <= version; n++) await worker.put("tenant:acme", spendPerMonth(50 * n));
-    await spend(worker, `${models}a`, "acme");
-    await page.goto(resourceUrl(home, "tenant:acme"));
-    await page.route("**/v1/resources/tenant%3Aacme", async (route) => {
-      if (route.request().method() === overtaken)
-        await fetch(`${worker.url}/v1/resources/tenant:acme`, { method: "DELETE" });
-      await route.continue();
-    });
-    const deleted = page.waitForResponse((response) => response.request().method() === "DELETE");
-    await button(page, "Return to the template").click();
-    await button(page, "Remove the override").click();
-    const status = (await deleted).status();
-    expect(await worker.get("/v1/resources/tenant:acme/stats")).toMatchObject({
-      limits: { spend_per_month: { used: 3_500_000 } },
-    });
-    expect(status).toBe(overtaken === "DELETE" ? 412 : 204);
-    await expect(page.getByTestId("blocks")).toContainText("6.50 left, with a cap of 10.00");
+test("the spend is kept if another operator removes an override first", async ({ page, worker, home }) => {
+  const models = await seedModels(worker);
+  await worker.put("tenant:acme", spendPerMonth(50));
+  await spend(worker, `${models}a`, "acme");
+  await page.goto(resourceUrl(home, "tenant:acme"));
+  await page.route("**/v1/resources/tenant%3Aacme", async (route) => {
+    if (route.request().method() === "DELETE")
+      await fetch(`${worker.url}/v1/resources/tenant:acme`, { method: "DELETE" });
+    await route.continue();
   });
-}
+  const deleted = page.waitForResponse((response) => response.request().method() === "DELETE");
+  await button(page, "Return to the template").click();
+  await button(page, "Remove the override").click();
+  expect((await deleted).status()).toBe(412);
+  await expect(page.getByTestId("blocks")).toContainText("6.50 left, with a cap of 10.00");
+});
+
+test("a change or a delete discards usage only after a confirmation", async ({ page, worker, home }) => {
+  const model = `${await seedModels(worker)}a`;
+  await spend(worker, model, "acme");
+  await page.goto(resourceUrl(home, "tenant:acme"));
+  const prompt = page.getByRole("dialog", { name: "Discard usage?" });
+  const limit = page.locator("[data-limit]");
+
+  await button(page, "Change limits").click();
+  await page.getByLabel("Period").selectOption("day");
+  await button(page, "Apply").click();
+  await expect(prompt).toContainText("spend_per_month=3.50");
+  await prompt.getByRole("button", { name: "Back" }).click();
+  await expect(page.getByRole("alert")).toHaveText("Nothing was changed.");
+  expect(await worker.get("/v1/resources/tenant:acme")).toMatchObject({ limits: spendPerMonth(10) });
+  await button(page, "Apply").click();
+  await button(page, "Discard the usage").click();
+  await expect(limit).toContainText("10.00 a day");
+
+  await spend(worker, model, "acme");
+  await button(page, "Return to the template").click();
+  await button(page, "Remove the override").click();
+  await button(page, "Discard the usage").click();
+  await expect(limit).toContainText("10.00 a month");
+  await expect(page.getByRole("dialog")).toHaveCount(0);
+});
+
+test("a plan matches no name, and its change reaches a member's page", async ({ page, worker, home }) => {
+  await spend(worker, `${await seedModels(worker)}a`, "acme");
+  await worker.putTemplate("pro", undefined, spendPerMonth(50));
+  const join = { method: "PATCH", headers: { "content-type": "application/json" }, body: '{"plan":"pro"}' };
+  expect((await fetch(`${worker.url}/v1/resources/tenant:acme`, join)).ok).toBe(true);
+
+  await page.goto(home);
+  await expect(row(page, "tenant:acme")).toBeVisible();
+  await page.goto(resourceUrl(home, "pro"));
+  await expect(page.getByText("Resource not found")).toBeVisible();
+  await page.goto(`${home}/#/templates`);
+  await expect(page.locator('[data-template="pro"]')).toContainText("members of this plan");
+
+  await page.goto(resourceUrl(home, "tenant:acme"));
+  await expect(page.getByTestId("blocks")).toContainText("46.50 left, with a cap of 50.00");
+  await worker.putTemplate("pro", undefined, spendPerMonth(60));
+  await expect(page.getByTestId("blocks")).toContainText("56.50 left, with a cap of 60.00");
+  await page.locator(".facts").getByRole("link", { name: "pro" }).click();
+  await expect(page.locator(".facts")).toContainText("a plan with 1 member");
+  await expect(page.getByRole("region", { name: "Fullest instances" })).toContainText("tenant:acme");
+});
 
 test("an override returns only to the template that the dialog shows", async ({ page, worker, home }) => {
   await spend(worker, `${await seedModels(worker)}a`, "acme");

@@ -12,8 +12,8 @@ const DAYS = 26;
 /** Requests to each model on a typical weekday. */
 const TENANTS = { acme: 60, globex: 36, initech: 22, umbrella: 12 };
 const PRICES = {
-  "openai/gpt-4o": { input: 2_500_000, output: 10_000_000 },
-  "anthropic/claude-sonnet": { input: 3_000_000, output: 15_000_000 },
+  "openai/gpt-4o": { input: 2_500_000, output: 10_000_000, cache_read: 1_250_000 },
+  "anthropic/claude-sonnet": { input: 3_000_000, output: 15_000_000, cache_read: 300_000 },
 };
 
 /** The same numbers from 0 to 1 each time, by the generator of Park and Miller. */

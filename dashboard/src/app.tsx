@@ -3,6 +3,7 @@ import { useEffect, useRef } from "preact/hooks";
 import { keyVersion } from "./api/client.ts";
 import { cluster } from "./live/cluster.ts";
 import { pageOf, type Route, route } from "./router.ts";
+import { DiscardDialog } from "./ui/discard-dialog.tsx";
 import { KeyButton } from "./ui/key-button.tsx";
 import { KeyBanner, KeyDialog } from "./ui/key-dialog.tsx";
 import { LinkBadge, LostBanner, shownLink } from "./ui/link-badge.tsx";
@@ -146,6 +147,7 @@ export function App() {
       <KeyBanner />
       <main ref={main} id="main" tabIndex={-1} class={shownLink.value?.state === "lost" ? "stale" : ""}>
         <Outcome page={pageOf(shown)} />
+        <DiscardDialog page={pageOf(shown)} />
         <View of={shown} />
       </main>
       <KeyDialog />

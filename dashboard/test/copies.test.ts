@@ -57,7 +57,7 @@ test("a new resource has the setting only while the form offers it", () => {
   const daily: Draft = { ...EMPTY_DRAFT, placement: "global", values, adaptive: false, copies: true };
   const setting = (more: Partial<Draft>) => make(gemini, { ...daily, ...more }).body.regional_copies;
   expect(setting({})).toBe(true);
-  expect(setting({ copies: false })).toBeUndefined();
+  expect(setting({ copies: false })).toBe(false);
   expect(setting({ placement: "eu" })).toBeUndefined();
   expect(setting({ values: { ...values, rpm: "5" } })).toBeUndefined();
 });

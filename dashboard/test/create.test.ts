@@ -13,12 +13,15 @@ test.each([
 });
 
 test("a price can be 0, and mistakes name their field", () => {
-  const prices = { input: "0.02", output: "0" };
+  const prices = { input: "0.02", output: "0", cache_read: "0.01" };
   const { body } = make(FIRST_SHAPE, { ...EMPTY_DRAFT, name: "a", prices, budget: "ü:{lane}" });
-  expect([body.prices, body.budgets]).toEqual([{ input: 20_000, output: 0 }, ["%C3%BC:{lane}"]]);
+  expect([body.prices, body.budgets]).toEqual([
+    { input: 20_000, output: 0, cache_read: 10_000 },
+    ["%C3%BC:{lane}"],
+  ]);
 
   const wrong = { ...EMPTY_DRAFT, name: "a*b", prices: { input: "2,50" }, budget: "tenant:*" };
   const { errors } = make(FIRST_SHAPE, wrong);
-  expect(Object.keys(errors)).toEqual(["name", "price.input", "price.output", "budget"]);
+  expect(Object.keys(errors)).toEqual(["name", "price.input", "price.output", "price.cache_read", "budget"]);
   expect(errors.budget).toContain("tenant:{lane}");
 });

@@ -2,6 +2,7 @@ import { expect, test } from "vitest";
 import { cases } from "../../sdk/conformance/preset_cases.json";
 import type { Resource, ResourceStats } from "../src/api/types.ts";
 import { type Edits, type LimitDraft, preview } from "../src/words/change.ts";
+import { queueWords } from "../src/words/limits.ts";
 import { EMPTY_DRAFT, make, nameError, SHAPES } from "../src/words/shapes.ts";
 import { curlPut, python, shellWord } from "../src/words/snippets.ts";
 
@@ -125,4 +126,15 @@ test("lines to copy are safe to paste", () => {
     "http://n:1/v1/resources/a%2Fb",
   );
   expect(python('a"b', { input: 1 })).toContain('"a\\"b", load={"input": 1})');
+});
+
+test("an unset maximum wait is not shown as a cap, and only an edit sets or removes it", () => {
+  const uncapped = { ...RESOURCE, queue: { ...RESOURCE.queue, max_wait_ms: 600_000 }, uncapped_waits: true };
+  const patch = (resource: Resource, maxWait: string) =>
+    preview(resource, { ...drafts({}), maxWait }, null).patch;
+  expect(queueWords(uncapped)).toContain("each until its own timeout");
+  expect(queueWords(RESOURCE)).toContain("each for at most 1 s");
+  expect(preview(uncapped, drafts({}), null).patch).toEqual({});
+  expect(patch(uncapped, "10 min")).toEqual({ queue: { max_wait_ms: 600_000 } });
+  expect(patch(RESOURCE, "")).toEqual({ queue: { max_wait_ms: null } });
 });

@@ -5,7 +5,7 @@ import { blocking, plain } from "../src/words/blocks.ts";
 import { type LimitDraft, preview } from "../src/words/change.ts";
 import { decisionWords } from "../src/words/decisions.ts";
 import { parseMoney } from "../src/words/input.ts";
-import { money, roundedMoney } from "../src/words/money.ts";
+import { money, roundedMoney, withCurrency } from "../src/words/money.ts";
 
 const cap: Limit = {
   kind: "rate",
@@ -87,4 +87,13 @@ test("the example load has only parts with a price", () => {
   expect(load({ input: 1, cache_read: 1, output: 1, one: 1 })).toEqual({ input: 100, output: 100 });
   expect(load({ load: 0 })).toBe(1);
   expect(load({ one: 5 })).toBe(0);
+});
+
+test("only money that the server would take for a mistake is sent as currency", () => {
+  const current = { spend_per_day: { kind: "rate", quota: 1, cost: "spend" } } as const;
+  const limits = { spend_per_day: { quota: 99_999, burst: 100_000 }, rpm: { quota: 5 }, old: null };
+  expect(withCurrency({ limits, prices: { input: 999, output: 1_000, load: 0 } }, current)).toEqual({
+    limits: { ...limits, spend_per_day: { quota: "0.099999", burst: 100_000 } },
+    prices: { input: "0.000999", output: 1_000, load: 0 },
+  });
 });

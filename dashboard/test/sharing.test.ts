@@ -2,11 +2,12 @@ import { expect, test } from "vitest";
 import type { Head, Lease, LogEvent, Resource, ResourceStats } from "../src/api/types.ts";
 import { Board, INSTANCE_ROWS_MAX } from "../src/live/board.ts";
 import { blocking, briefly, plain, whyWaiting } from "../src/words/blocks.ts";
+import { laneChange } from "../src/words/lane-change.ts";
 import { laneRows, shareWords } from "../src/words/lanes.ts";
 
 const RESOURCE = {
   limits: { tpm: { kind: "rate", quota: 900, window_ms: 60_000 } },
-  lanes: { "*": { weight: 2, max_waiting: 5 }, web: { weight: 4, reserve: { tpm: 200 } } },
+  lanes: { "*": { weight: 2, max_waiting: 5 }, web: { weight: 4, max: {}, reserve: { tpm: 200 } } },
 } as unknown as Resource;
 
 const usage = (granted_load: number) => ({ weight: 1, queue_depth: 0, held: 0, granted: 1, granted_load });
@@ -24,6 +25,13 @@ test("a lane without settings takes those of *, whatever its name", () => {
     ["web", 4, "reserves tpm 200", 0.75],
     ["*", 2, "up to 5 waiting", null],
   ]);
+});
+
+test("a lane's patch has only the fields that changed", () => {
+  const patch = (lane: string, label: string, text: string) =>
+    laneChange(RESOURCE, lane, new Map([[label, text]])).patch;
+  expect(patch("new", "Weight", "3")).toEqual({ lanes: { new: { weight: 3 } } });
+  expect(patch("web", "Reserve of tpm", "")).toEqual({ lanes: { web: { reserve: { tpm: null } } } });
 });
 
 test("the largest share is explained only if another active lane has a higher weight", () => {

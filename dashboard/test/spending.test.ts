@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import type { DailyUsage, Limit, Resource } from "../src/api/types.ts";
-import { keepsBudget, roleOf, withoutUsage } from "../src/words/role.ts";
+import { keepsBudget, roleOf, templateOf, withoutUsage } from "../src/words/role.ts";
 import { chargesOf, periodDays, runningTotals, selectorsOf, sharesOf } from "../src/words/spending.ts";
 
 const RATE: Limit = { kind: "rate", quota: 5 };
@@ -91,4 +91,21 @@ test("a budget may return only to a template that its resources can use", () => 
   ]) {
     expect(keepsBudget(define("t", { ...copied, ...fault }), role), JSON.stringify(fault)).toBe(false);
   }
+});
+
+test("empty lanes and prices count as none", () => {
+  const cap = define("team", { lanes: {}, limits: { cap: { ...RATE, cost: "spend" } } });
+  const keeps = (prices: object) =>
+    keepsBudget(cap, roleOf(cap, [define("m", { budgets: ["team"], prices })], true));
+  expect([keeps({ load: 1 }), keeps({})]).toEqual([true, false]);
+  const unpriced = define("m", { prices: {}, usage_days: 0 });
+  expect(withoutUsage([unpriced])).toEqual([unpriced]);
+});
+
+test("a plan matches no name, and is a budget only through its members", () => {
+  const plan = define("user:pro", { instances: 1 });
+  expect(templateOf("user:pro", [plan])).toBeUndefined();
+  const isBudget = (member: string) =>
+    roleOf(plan, [...DEFINITIONS, define(member, { plan: plan.name })], true).isBudget;
+  expect([isBudget("tenant:acme"), isBudget("other")]).toEqual([true, false]);
 });

@@ -23,7 +23,9 @@ export type Resource = With<
   Schemas["ResourceView"],
   { queue: Queue; feedback?: Feedback; lanes?: Record<string, Lane>; template?: string }
 >;
+/** A template without `match` is a plan, which applies only to the resources that name it. */
 export type Template = Resource & Pick<Schemas["TemplateView"], "match" | "instances">;
+export type PrefixTemplate = Template & { match: string };
 export type TemplateStats = Schemas["TemplateStats"];
 export type InstanceStats = Schemas["InstanceStats"];
 export type LimitStats = With<Schemas["LimitStats"], { capacity?: number | undefined; pace_cause?: string }>;

@@ -6,6 +6,7 @@ import { readScope } from "../api/scope.ts";
 import type { Page, Resource, ResourceStats, Template } from "../api/types.ts";
 import { type BudgetRange, budgetRanges, type NameRange } from "../words/budgets.ts";
 import { isSpend } from "../words/money.ts";
+import { hasPrefix } from "../words/role.ts";
 import type { UsageFilter } from "../words/usage-query.ts";
 
 const DEFINITION_PAGES_MAX = 10;
@@ -25,9 +26,10 @@ export async function readDefinitions(prefix: string, signal: AbortSignal): Prom
   const instances = String(scope !== null);
   const resources = await readPages<Resource>("/v1/resources", { prefix, instances }, options);
   const templates = await readPages<Template>("/v1/templates", {}, options);
-  const matching = templates.items.filter(
-    ({ match }) => match.startsWith(prefix) || prefix.startsWith(match.slice(0, -1)),
-  );
+  // Plans are omitted, because their members are listed with their effective definitions.
+  const matching = templates.items
+    .filter(hasPrefix)
+    .filter(({ match }) => match.startsWith(prefix) || prefix.startsWith(match.slice(0, -1)));
   return {
     items: [...resources.items, ...matching],
     truncated: resources.truncated || templates.truncated,
@@ -44,8 +46,7 @@ export function budgetsOf({ items, scope }: Definitions, { lane }: UsageFilter):
   return items
     .filter(
       (resource) =>
-        !("match" in resource) &&
-        Object.entries(resource.limits).some(([name, limit]) => isSpend(name, limit)),
+        !hasPrefix(resource) && Object.entries(resource.limits).some(([name, limit]) => isSpend(name, limit)),
     )
     .map(({ name }) => ({ start: name, isPrefix: false, shadow: false }));
 }

@@ -5,7 +5,7 @@ import { keyVersion } from "../api/client.ts";
 import { readKey } from "../api/scope.ts";
 import type { KeyView, Resource } from "../api/types.ts";
 import { textOf } from "../words/names.ts";
-import { isTemplate } from "../words/role.ts";
+import { hasPrefix, isPlan } from "../words/role.ts";
 import { allows } from "../words/scopes.ts";
 
 const RETRY_MS = 5_000;
@@ -27,10 +27,16 @@ export function watchKey(): void {
   });
 }
 
+/** Returns the names that a change of a definition can affect. Any resource can join a plan. */
+function reachOf(definition: Resource): string {
+  if (isPlan(definition)) return "*";
+  return hasPrefix(definition) ? definition.match : definition.name;
+}
+
 /** Returns the reason why the key may not change a name or a pattern, or "" if it may. */
 export function denialOf(subject: string | Resource): string {
   const key = currentKey.value;
-  const name = typeof subject === "string" ? subject : isTemplate(subject) ? subject.match : subject.name;
+  const name = typeof subject === "string" ? subject : reachOf(subject);
   if (!key || allows(key, "resources", name)) return "";
   return `The key "${key.name}" may not change ${textOf(name)}: that needs the scope "resources".`;
 }

@@ -1,7 +1,7 @@
 // Sends writes, and keeps the result of the last one for display.
 
 import { signal } from "@preact/signals";
-import { call, idempotencyKey } from "../api/client.ts";
+import { ApiError, call, idempotencyKey } from "../api/client.ts";
 import { pageOf, parseRoute } from "../router.ts";
 
 interface Outcome {
@@ -12,6 +12,30 @@ interface Outcome {
 }
 
 export const outcome = signal<Outcome | null>(null);
+
+interface DiscardPrompt {
+  /** The server's description of what would be lost. */
+  detail: string;
+  answer: (isConfirmed: boolean) => void;
+}
+
+/** Set while a write waits for the user's consent to discard usage. */
+export const discardPrompt = signal<DiscardPrompt | null>(null);
+
+/** Sends a request. If it would discard usage, asks the user, and repeats it with their consent. */
+async function withConsent<T>(send: (query: string) => Promise<T>): Promise<T> {
+  try {
+    return await send("");
+  } catch (failure) {
+    if (!(failure instanceof ApiError && failure.problem.code === "usage-would-be-lost")) throw failure;
+    const isConfirmed = await new Promise<boolean>((answer) => {
+      discardPrompt.value = { detail: failure.message, answer };
+    });
+    discardPrompt.value = null;
+    if (!isConfirmed) throw new Error("Nothing was changed.");
+    return send("?discard_usage=true");
+  }
+}
 
 interface Write<T> {
   method: "PUT" | "PATCH" | "POST" | "DELETE";
@@ -28,12 +52,18 @@ interface Write<T> {
 /** Sends a write, and shows its result with the server's warnings. The caller shows an error. */
 export async function write<T>(path: string, request: Write<T>): Promise<void> {
   const { method, body, version, message, warning, href } = request;
-  const headers: Record<string, string> = { "Idempotency-Key": idempotencyKey() };
+  const headers: Record<string, string> = {};
   if (version === 0) headers["If-None-Match"] = "*";
   else if (version) headers["If-Match"] = `"${version}"`;
 
   outcome.value = null;
-  const result = await call<T & ({ warnings?: string[] } | undefined)>(path, { method, body, headers });
+  const result = await withConsent((query) =>
+    call<T & ({ warnings?: string[] } | undefined)>(path + query, {
+      method,
+      body,
+      headers: { ...headers, "Idempotency-Key": idempotencyKey() },
+    }),
+  );
   if (href) location.hash = href;
   outcome.value = {
     page: pageOf(parseRoute(location.hash)),

@@ -5,7 +5,7 @@ import { ApiError, failureWords, get, query, resourcePath, TimeoutError } from "
 import { EventStream, type Link } from "../api/events.ts";
 import { readJournal } from "../api/journal.ts";
 import type { LogEvent, Page, Resource, ResourceStats, StatsRange, Template } from "../api/types.ts";
-import { startOf } from "../words/role.ts";
+import { hasPrefix, startOf } from "../words/role.ts";
 import { Board } from "./board.ts";
 import { clock } from "./clock.ts";
 import { cluster, readCluster, readNodes } from "./cluster.ts";
@@ -126,7 +126,7 @@ export class Overview {
       const page: Page<Template> | null = await get<Page<Template>>(path, this.#stop.signal).catch(
         unsupported,
       );
-      templates.push(...(page?.items ?? []));
+      templates.push(...(page?.items ?? []).filter(hasPrefix));
       cursor = page?.next_cursor ?? null;
     } while (cursor);
     const copied = templates.filter((template) => template.regional_copies);

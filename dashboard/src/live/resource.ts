@@ -144,8 +144,9 @@ export class ResourceModel {
   async #round(): Promise<void> {
     if (this.#stop.signal.aborted) return;
     if (!document.hidden) await this.read();
-    // A change of its template reaches an instance without an event.
-    if (!document.hidden && this.resource.value?.template) await this.readResource();
+    // A change of a template or a plan reaches its followers without an event.
+    const { template, follows, plan } = this.resource.value ?? {};
+    if (!document.hidden && (template || follows || plan)) await this.readResource();
     const stats = this.snapshot.value?.stats;
     const waits = stats?.queue_depth || stats?.paused || stats?.recent?.throttled || stats?.lanes;
     const limits = Object.entries(this.resource.value?.limits ?? {});

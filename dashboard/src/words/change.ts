@@ -33,7 +33,7 @@ export type DraftErrors = Partial<Record<keyof LimitDraft, string | undefined>>;
 export interface Change {
   patch: {
     limits?: Record<string, Record<string, unknown>>;
-    queue?: { max_wait_ms: number };
+    queue?: { max_wait_ms: number | null };
     grants?: Grants;
     feedback?: { adaptive: boolean };
     regional_copies?: boolean;
@@ -45,6 +45,11 @@ export interface Change {
 
 export function isAdaptive(resource: Resource): boolean {
   return resource.feedback?.adaptive === true;
+}
+
+/** The field is empty if no maximum is set. */
+export function maxWaitText({ queue, uncapped_waits }: Resource): string {
+  return uncapped_waits ? "" : exactDuration(queue.max_wait_ms);
 }
 
 function fieldText(name: string, limit: Limit, units: number): string {
@@ -169,13 +174,15 @@ export function preview(resource: Resource, edits: Edits, stats: ResourceStats |
     }
   }
 
-  const before = resource.queue.max_wait_ms;
-  const wait = parseDuration(edits.maxWait ?? exactDuration(before));
+  const before = resource.uncapped_waits ? null : resource.queue.max_wait_ms;
+  const waitText = edits.maxWait ?? maxWaitText(resource);
+  const wait = waitText.trim() ? parseDuration(waitText) : { value: null, error: undefined };
   if (wait.error !== undefined) {
     change.maxWaitError = wait.error;
   } else if (wait.value !== before) {
+    const words = (ms: number | null) => (ms === null ? "none" : exactDuration(ms));
     change.patch.queue = { max_wait_ms: wait.value };
-    change.lines.push(`Maximum wait: ${exactDuration(before)} → ${exactDuration(wait.value)}.`);
+    change.lines.push(`Maximum wait: ${words(before)} → ${words(wait.value)}.`);
   }
 
   if (edits.grants && edits.grants !== grantsOf(resource)) {

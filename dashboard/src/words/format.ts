@@ -148,3 +148,8 @@ export function shortId(id: string): string {
 export function plural(n: number, one: string, many = `${one}s`): string {
   return `${count(n)} ${n === 1 ? one : many}`;
 }
+
+/** Returns false for a map that is absent or empty. */
+export function hasEntries(map: object | undefined): boolean {
+  return Object.keys(map ?? {}).length > 0;
+}

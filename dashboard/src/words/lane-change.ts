@@ -67,14 +67,10 @@ function amountFields(resource: Resource, lane: Lane | undefined, part: Part, ed
   });
 }
 
-/**
- * Applies the edits to the settings that are in effect for a lane. A lane's own settings replace those of its
- * prefix entirely, so the patch repeats the inherited ones: a new weight must not lift the ceiling of `*`.
- */
+/** Applies the edits to the settings in effect for a lane. The patch omits the rest, which stays inherited. */
 export function laneChange(resource: Resource, name: string, edits: LaneEdits): LaneChange {
   const configured = new Map(Object.entries(resource.lanes ?? {}));
-  const source = sourceOf(configured, name);
-  const lane = configured.get(source);
+  const lane = configured.get(sourceOf(configured, name));
   const parts: Part[] = prefixOf(name) === null ? ["max", "reserve"] : ["max"];
   const weight = weightField(lane?.weight ?? 1, edits);
   const amounts = parts.flatMap((part) => amountFields(resource, lane, part, edits));
@@ -84,16 +80,11 @@ export function laneChange(resource: Resource, name: string, edits: LaneEdits): 
   if (!name || lines.length === 0 || fields.some(({ error }) => error)) {
     return { weight, amounts, lines, patch: null };
   }
-  if (source !== name) {
-    lines.push(
-      `${textOf(name)} gets a copy of the settings of ${textOf(source)}, and no longer follows them.`,
-    );
+  const settings: { weight?: number | undefined } & { [part in Part]?: object } = {};
+  if (weight.line) settings.weight = weight.value;
+  for (const { part, limit, value } of amounts.filter(({ line }) => line)) {
+    settings[part] = { ...settings[part], [limit]: value ?? null };
   }
-  const byLimit = (part: Part) =>
-    Object.fromEntries(
-      amounts.filter((one) => one.part === part).map((one) => [one.limit, one.value ?? null]),
-    );
-  const settings = { ...lane, weight: weight.value, max: byLimit("max"), reserve: byLimit("reserve") };
   return { weight, amounts, lines, patch: { lanes: { [name]: settings } } };
 }
 

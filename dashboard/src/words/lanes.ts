@@ -1,7 +1,7 @@
 // The rows of the lane table: the settings of each lane joined with its recent usage.
 
 import type { Lane, LaneLimits, LaneStats, Resource, ResourceStats } from "../api/types.ts";
-import { count } from "./format.ts";
+import { count, hasEntries } from "./format.ts";
 import { unitsOf } from "./money.ts";
 import { textOf } from "./names.ts";
 
@@ -21,13 +21,13 @@ export interface LaneRow {
 
 /** `at most tpm 45,000; reserves tpm 20,000; up to 100 waiting`. */
 export function laneWords(lane: Lane | undefined, specs: Resource["limits"] = {}): string {
-  const amounts = (byLimit: Record<string, number>) =>
+  const amounts = (byLimit: Record<string, number> = {}) =>
     Object.entries(byLimit)
       .map(([name, units]) => `${name} ${unitsOf(name, specs[name])(units)}`)
       .join(", ");
   const parts = [
-    lane?.max && `at most ${amounts(lane.max)}`,
-    lane?.reserve && `reserves ${amounts(lane.reserve)}`,
+    hasEntries(lane?.max) && `at most ${amounts(lane?.max)}`,
+    hasEntries(lane?.reserve) && `reserves ${amounts(lane?.reserve)}`,
     lane?.max_waiting != null && `up to ${count(lane.max_waiting)} waiting`,
   ];
   return parts.filter(Boolean).join("; ");

@@ -56,5 +56,8 @@ export function queueWords(resource: Resource): string {
   const early = resource.queue.fail_fast
     ? " Fail fast: a request that cannot be granted within its wait is rejected at once."
     : "";
-  return `Up to ${plural(resource.queue.max_waiting, "request")} may wait, each for at most ${duration(resource.queue.max_wait_ms)}.${early}`;
+  const wait = resource.uncapped_waits
+    ? "until its own timeout"
+    : `for at most ${duration(resource.queue.max_wait_ms)}`;
+  return `Up to ${plural(resource.queue.max_waiting, "request")} may wait, each ${wait}.${early}`;
 }

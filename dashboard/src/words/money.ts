@@ -33,3 +33,31 @@ export function unitsOf(
 ): (units: number | null | undefined) => string {
   return isSpend(name, limit) ? money : count;
 }
+
+/** The server rejects a smaller integer as a cap, or as a price, because it looks like currency. */
+const CAP_MIN = 100_000;
+const PRICE_MIN = 1_000;
+
+interface Amounts {
+  limits?: Record<string, Partial<Pick<Limit, "cost" | "quota" | "burst">> | null>;
+  prices?: Record<string, number>;
+}
+
+function spelled(millionths: number | null | undefined, min: number): unknown {
+  return millionths && millionths < min ? money(millionths) : millionths;
+}
+
+/** Spells the small amounts of a definition as currency. For a patch, `current` has the limits' costs. */
+export function withCurrency(body: Amounts, current: Record<string, Limit> = {}): object {
+  const limits = Object.entries(body.limits ?? {}).map(([name, limit]) =>
+    limit && isSpend(name, { ...current[name], ...limit })
+      ? [name, { ...limit, quota: spelled(limit.quota, CAP_MIN), burst: spelled(limit.burst, CAP_MIN) }]
+      : [name, limit],
+  );
+  const prices = Object.entries(body.prices ?? {}).map(([key, price]) => [key, spelled(price, PRICE_MIN)]);
+  return {
+    ...body,
+    ...(body.limits && { limits: Object.fromEntries(limits) }),
+    ...(body.prices && { prices: Object.fromEntries(prices) }),
+  };
+}

@@ -9,7 +9,7 @@ type Template = Omit<Limit, "quota"> & { burst_ms?: number };
 export interface Preset {
   description: string;
   limits: Record<string, Template>;
-  settings: { queue: { max_wait_ms: number }; feedback: Feedback; usage_days: number };
+  settings: { feedback: Feedback; usage_days: number };
   /** The differences of the definition that is not adaptive. */
   fallback: { burst_ms: Record<string, number>; headroom_percent: number };
 }

@@ -1,7 +1,8 @@
 // Works out from the other definitions whether a resource or a template is a budget.
 
-import type { Resource, Template } from "../api/types.ts";
+import type { PrefixTemplate, Resource, Template } from "../api/types.ts";
 import { budgetMatcher, budgetRanges, covers } from "./budgets.ts";
+import { hasEntries } from "./format.ts";
 import { isSpend } from "./money.ts";
 
 export interface Role {
@@ -12,25 +13,32 @@ export interface Role {
   sources: Resource[];
 }
 
-export function isTemplate(definition: Resource): definition is Template {
-  return "match" in definition;
+export function hasPrefix(definition: Resource): definition is PrefixTemplate {
+  return "match" in definition && typeof definition.match === "string";
+}
+
+export function isPlan(definition: Resource): boolean {
+  return "instances" in definition && !hasPrefix(definition);
 }
 
 /** Returns a resource's name, or a template's prefix. */
 export function startOf(definition: Resource): string {
-  return isTemplate(definition) ? definition.match.slice(0, -1) : definition.name;
+  return hasPrefix(definition) ? definition.match.slice(0, -1) : definition.name;
 }
 
 /** Returns the template with the longest prefix of a name. */
 export function templateOf(name: string, definitions: Resource[]): Template | undefined {
   return definitions
-    .filter(isTemplate)
+    .filter(hasPrefix)
     .filter((template) => name.startsWith(startOf(template)))
     .sort((a, b) => b.match.length - a.match.length)[0];
 }
 
 /** Returns the definition that a template gives to a name. */
-export function instanceOf({ match: _, ...template }: Template, name: string): Resource {
+export function instanceOf(
+  { match: _match, instances: _instances, ...template }: Template,
+  name: string,
+): Resource {
   return { ...template, name, template: template.name };
 }
 
@@ -46,9 +54,12 @@ export function mayBeBudget(definition: Resource): boolean {
 /** `isComplete` is false if definitions may be missing. A limit on spend then identifies a budget. */
 export function roleOf(subject: Resource, definitions: Resource[], isComplete: boolean): Role {
   if (!mayBeBudget(subject)) return { isBudget: false, needsCopies: false, sources: [] };
-  const own = { start: startOf(subject), isPrefix: isTemplate(subject) };
+  const covered = isPlan(subject) ? definitions.filter(({ plan }) => plan === subject.name) : [subject];
+  const ranges = covered.map((each) => ({ start: startOf(each), isPrefix: hasPrefix(each) }));
   const sources = definitions.filter((definition) =>
-    budgetRanges(definition, "").some((range) => covers(range, own.start) || covers(own, range.start)),
+    budgetRanges(definition, "").some((range) =>
+      ranges.some((own) => covers(range, own.start) || covers(own, range.start)),
+    ),
   );
   const hasCopies = subject.regional_copies === true;
   const limitsSpend = Object.entries(subject.limits).some(([name, limit]) => isSpend(name, limit));
@@ -65,14 +76,14 @@ export function keepsBudget(template: Resource, { needsCopies, sources }: Role):
   return (
     mayBeBudget(template) &&
     template.grants !== "fast" &&
-    !template.lanes &&
+    !hasEntries(template.lanes) &&
     (!needsCopies || template.regional_copies === true) &&
-    (!limitsSpend || sources.every((source) => source.prices))
+    (!limitsSpend || sources.every((source) => hasEntries(source.prices)))
   );
 }
 
 export function recordsUsage({ usage_days, prices }: Resource): boolean {
-  return Boolean(usage_days || prices);
+  return Boolean(usage_days) || hasEntries(prices);
 }
 
 /** Returns the definitions that record no usage. It omits budgets, because their resources record it. */

@@ -180,7 +180,7 @@ export const EMPTY_DRAFT: Draft = {
   name: "",
   placement: "",
   values: {},
-  maxWait: "10 min",
+  maxWait: "",
 };
 
 export interface Made {
@@ -212,9 +212,8 @@ function accountingOf(shape: Shape, draft: Draft, errors: Made["errors"]): Parti
   const fields = priceFields(shape).map(([key]) => [key, draft.prices?.[key]?.trim() ?? ""] as const);
   const prices: Record<string, number> = {};
   const isPriced = fields.some(([, text]) => text);
-  // A load with an unpriced dimension is rejected. Only cached input has a default.
+  // A load with an unpriced dimension is rejected. Providers cache input without being asked.
   for (const [key, text] of isPriced ? fields : []) {
-    if (key === "cache_read" && !text) continue;
     const price = parsePrice(text);
     if (price.error === undefined) prices[key] = price.value;
     else errors[`price.${key}`] = price.error;
@@ -268,10 +267,14 @@ export function make(shape: Shape, draft: Draft): Made {
     body = { ...body, ...accountingOf(shape, draft, errors) };
     // A cluster below the feature level of fast grants may reject the field, so the default is left out.
     if (draft.grants === "fast") body.grants = draft.grants;
-    const wait = parseDuration(draft.maxWait);
-    if (wait.error !== undefined) errors.maxWait = wait.error;
-    else body.queue = { ...body.queue, max_wait_ms: wait.value };
+    if (draft.maxWait.trim()) {
+      const wait = parseDuration(draft.maxWait);
+      if (wait.error !== undefined) errors.maxWait = wait.error;
+      else body.queue = { max_wait_ms: wait.value };
+    }
   }
-  if ((draft.copies ?? shape.isBudget) && canHaveCopies(body)) body.regional_copies = true;
+  // An omitted value would follow a template, so the user's "off" is sent too.
+  const copies = draft.copies ?? (shape.isBudget || undefined);
+  if (copies !== undefined && canHaveCopies(body)) body.regional_copies = copies;
   return { name, body, errors };
 }

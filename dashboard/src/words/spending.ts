@@ -11,7 +11,7 @@ import type { DailyUsage, Limit, LimitStats, Period, Resource, ResourceStats } f
 import { budgetRanges, entryRange } from "./budgets.ts";
 import { type Layer, sumOf } from "./daily.ts";
 import { DAY_MS, type DayRange, dayOf, monthOf } from "./days.ts";
-import { isTemplate, startOf, templateOf } from "./role.ts";
+import { hasPrefix, startOf, templateOf } from "./role.ts";
 import type { Measure } from "./usage-query.ts";
 
 const PERIOD_MS: Record<Period, number> = {
@@ -84,8 +84,8 @@ export function selectorsOf(source: Resource, budget: string): Selector[] {
 
 /** Keeps each row once, if the current definition of its resource charges the budget with it. */
 export function chargesOf(rows: DailyUsage[], budget: string, definitions: Resource[]): Charge[] {
-  const templates = definitions.filter(isTemplate);
-  const named = new Map(definitions.filter((each) => !isTemplate(each)).map((each) => [each.name, each]));
+  const templates = definitions.filter(hasPrefix);
+  const named = new Map(definitions.filter((each) => !hasPrefix(each)).map((each) => [each.name, each]));
   const charges = new Map<string, Charge>();
   for (const row of rows) {
     const source = named.get(row.resource) ?? templateOf(row.resource, templates);

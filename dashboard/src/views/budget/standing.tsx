@@ -9,7 +9,7 @@ import { tick } from "../../live/ticker.ts";
 import { pauseWords } from "../../words/blocks.ts";
 import { budgetRanges, isShadow, remainderWords } from "../../words/budgets.ts";
 import { overdueWords } from "../../words/copies.ts";
-import { age, count, moment, NONE } from "../../words/format.ts";
+import { age, count, hasEntries, moment, NONE } from "../../words/format.ts";
 import { periodWords } from "../../words/limits.ts";
 import { isSpend, roundedMoney, unitsOf } from "../../words/money.ts";
 import type { Role } from "../../words/role.ts";
@@ -62,7 +62,7 @@ export function Standing({ resource, role, snapshot }: Props) {
     role.sources.flatMap((source) => budgetRanges(source, "")),
     resource.name,
   );
-  const fault = resource.lanes ? "lane settings" : resource.grants === "fast" && "fast grants";
+  const fault = hasEntries(resource.lanes) ? "lane settings" : resource.grants === "fast" && "fast grants";
   const rejected =
     fault || paused || now.remaining === 0 ? "all its requests" : "a request that may cost more";
   return (

@@ -54,7 +54,6 @@ function Accounting({ shape, draft, errors, onDraft }: PartProps) {
           key={key}
           label={label}
           value={draft.prices?.[key] ?? ""}
-          placeholder={key === "cache_read" ? "same as input" : ""}
           hint={key === "one" ? "In currency: 15000 is 0.015 for each request." : "Per million tokens."}
           error={errors[`price.${key}`]}
           decimal
@@ -166,7 +165,7 @@ export function CreateForm({ shape, draft, errors, error, denial, busy, onShape,
           <Field
             label="Maximum wait in the queue"
             value={draft.maxWait}
-            hint="Such as 30 s or 1h30m. With 0, a request that does not fit is rejected."
+            hint="Such as 30 s or 1h30m. If empty, each request's own timeout applies. With 0, a request that does not fit is rejected."
             error={errors.maxWait}
             onInput={(maxWait) => onDraft({ ...draft, maxWait })}
           />

@@ -4,6 +4,7 @@ import { ApiError, resourcePath, templatePath } from "../../api/client.ts";
 import type { Resource } from "../../api/types.ts";
 import { write } from "../../live/outcome.ts";
 import { resourceHref, templateHref } from "../../router.ts";
+import { withCurrency } from "../../words/money.ts";
 import { textOf } from "../../words/names.ts";
 import { type Definition, presetFallback } from "../../words/presets.ts";
 
@@ -12,7 +13,7 @@ const NEEDED = "RateQueue 0.3.0 at feature level 5";
 function put(name: string, body: Definition, warning?: string): Promise<void> {
   return write<Resource>((body.match ? templatePath : resourcePath)(name), {
     method: "PUT",
-    body,
+    body: withCurrency(body),
     version: 0,
     message: ({ placement }) => `${textOf(name)} was created, with the placement ${placement}.`,
     warning,

@@ -4,10 +4,16 @@ import { useState } from "preact/hooks";
 import type { ResourceStats } from "../../api/types.ts";
 import type { LoadedRole } from "../../live/role.ts";
 import { Field } from "../../ui/field.tsx";
-import { draftOf, type Edits, isAdaptive, type LimitDraft, preview } from "../../words/change.ts";
+import {
+  draftOf,
+  type Edits,
+  isAdaptive,
+  type LimitDraft,
+  maxWaitText,
+  preview,
+} from "../../words/change.ts";
 import { canHaveCopies } from "../../words/copies.ts";
 import { grantsOf } from "../../words/grants.ts";
-import { exactDuration } from "../../words/input.ts";
 import { textOf } from "../../words/names.ts";
 import { AdaptiveField } from "./adaptive-field.tsx";
 import { CopiesField } from "./copies-field.tsx";
@@ -64,8 +70,8 @@ export function EditLimits({ resource, role, stats, ...dialog }: Props) {
       {isOrdinary && (
         <Field
           label="Maximum wait"
-          value={edits.maxWait ?? exactDuration(base.queue.max_wait_ms)}
-          hint="With 0, a request that does not fit is rejected."
+          value={edits.maxWait ?? maxWaitText(base)}
+          hint="If empty, each request's own timeout applies. With 0, a request that does not fit is rejected."
           error={change.maxWaitError}
           onInput={(maxWait) => setEdits((old) => ({ ...old, maxWait }))}
         />

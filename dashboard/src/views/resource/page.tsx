@@ -95,6 +95,12 @@ function Details({ model, resource }: { model: ResourceModel; resource: Resource
               <a href={templateHref(template)}>{textOf(template)}</a>
             </>
           )}
+          {resource.plan && (
+            <>
+              {" · plan "}
+              <a href={templateHref(resource.plan)}>{textOf(resource.plan)}</a>
+            </>
+          )}
         </p>
         <div class="head-actions">
           {!resource.template && (

@@ -8,6 +8,7 @@ import { write } from "../../live/outcome.ts";
 import { Dialog } from "../../ui/dialog.tsx";
 import { Problem } from "../../ui/parts.tsx";
 import { count } from "../../words/format.ts";
+import { withCurrency } from "../../words/money.ts";
 import { textOf } from "../../words/names.ts";
 import { instanceOf } from "../../words/role.ts";
 
@@ -25,7 +26,7 @@ export interface EditProps {
 export function resourceEdit(resource: Resource, onDone: () => void): Omit<EditProps, "onClose"> {
   const note =
     resource.template &&
-    `This creates an override: later changes of the template ${textOf(resource.template)} no longer apply to it.`;
+    `This creates an override of the fields that you change. The others still follow the template ${textOf(resource.template)}.`;
   return { path: resourcePath(resource.name), resource, note, onDone };
 }
 
@@ -64,7 +65,7 @@ export function PatchDialog(props: Props) {
     try {
       await write<Resource>(path, {
         method: "PATCH",
-        body: patch,
+        body: withCurrency(patch, base.limits),
         version: base.version,
         message: (next) =>
           `Version ${count(next.version)} took effect at log index ${count(next.effective_index)}.`,

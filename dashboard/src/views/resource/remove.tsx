@@ -1,7 +1,7 @@
 // The button that deletes a resource, or returns an override to its template.
 
 import { useState } from "preact/hooks";
-import { call, get, resourcePath, templatePath } from "../../api/client.ts";
+import { get, resourcePath, templatePath } from "../../api/client.ts";
 import type { Resource, ResourceStats, Template } from "../../api/types.ts";
 import { denialOf } from "../../live/key.ts";
 import { write } from "../../live/outcome.ts";
@@ -24,20 +24,11 @@ interface Props {
   onDone: () => void;
 }
 
-/**
- * Returns a version of the override that its instance will not have.
- *
- * A DELETE of an instance resets its usage, so If-Match must fail if another client removes the override
- * first. An instance has its template's version. If the override has that version too, an empty patch
- * increments it.
- */
-async function distinctVersion(name: string, template: Template): Promise<number> {
-  const path = resourcePath(name);
-  const { version, template: followed } = await get<Resource>(path);
-  if (followed) throw new Error(`${textOf(name)} already follows its template.`);
-  if (version !== template.version) return version;
-  const headers = { "If-Match": `"${version}"` };
-  return (await call<Resource>(path, { method: "PATCH", body: {}, headers })).version;
+/** Reads the override's version, so that If-Match fails if another client removes the override first. */
+async function overrideVersion(name: string): Promise<number> {
+  const { version, template } = await get<Resource>(resourcePath(name));
+  if (template) throw new Error(`${textOf(name)} already follows its template.`);
+  return version;
 }
 
 /** Describes the template's limits that the current usage would exhaust. */
@@ -74,7 +65,7 @@ export function RemoveButton({ resource, stats, role, template, onStale, onDone 
     }
     await write(resourcePath(name), {
       method: "DELETE",
-      version: await distinctVersion(name, latest),
+      version: await overrideVersion(name),
       message: `${textOf(name)} follows the template ${textOf(shown.name)} again.`,
       warning,
     });
@@ -94,7 +85,8 @@ export function RemoveButton({ resource, stats, role, template, onStale, onDone 
           run={() => removeOverride(template)}
         >
           <p class="break">
-            It keeps its usage, and gets the limits of the template {textOf(template.name)}:
+            It {resource.plan && `leaves the plan ${textOf(resource.plan)}, and `}gets the limits of the
+            template {textOf(template.name)}:
           </p>
           {Object.entries(template.limits).map(([key, limit]) => (
             <p key={key}>

@@ -45,6 +45,11 @@ function InstanceRow({ resource, stats, template }: Instance & { template: strin
             template {textOf(resource.template)}
           </a>
         )}{" "}
+        {resource.plan && (
+          <a class="tag" href={templateHref(resource.plan)}>
+            plan {textOf(resource.plan)}
+          </a>
+        )}{" "}
         {resource.paused && <span class="tag">paused</span>}
       </td>
       <Figure label="Waiting" warm={Boolean(stats?.queue_depth)} text={compact(stats?.queue_depth)} />

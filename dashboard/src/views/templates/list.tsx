@@ -44,7 +44,7 @@ function TemplateRow({ template }: { template: Template }) {
         <span class="why">{limits.join("; ")}</span>
       </td>
       <td class="break" data-label="Matches">
-        {textOf(template.match)}
+        {template.match ? textOf(template.match) : <span class="muted">members of this plan</span>}
       </td>
       <td data-label="Placement">{template.placement}</td>
       <Figure label="Instances" text={count(template.instances)} />

@@ -7,8 +7,9 @@ import { usePolled } from "../../live/polled.ts";
 import { useRole } from "../../live/role.ts";
 import { Denial } from "../../ui/key-button.tsx";
 import { Empty, Problem } from "../../ui/parts.tsx";
+import { plural } from "../../words/format.ts";
 import { textOf } from "../../words/names.ts";
-import { startOf } from "../../words/role.ts";
+import { hasPrefix, startOf } from "../../words/role.ts";
 import { Accounting } from "../resource/accounting.tsx";
 import { EditButtons } from "../resource/edit-buttons.tsx";
 import { LaneList } from "../resource/lane-list.tsx";
@@ -42,7 +43,8 @@ interface Props {
 
 function Details({ template, error, onDone }: Props) {
   const role = useRole(template);
-  const note = "The change applies to all instances at once. Overrides keep their own limits.";
+  const note =
+    "The change applies at once to every resource that follows this template, except for the fields that a resource overrides.";
   const edit = { path: templatePath(template.name), resource: template, note, onDone };
 
   return (
@@ -53,7 +55,14 @@ function Details({ template, error, onDone }: Props) {
       <div class="page-head">
         <h1 class="break">{textOf(template.name)}</h1>
         <p class="facts break">
-          matches <code>{textOf(template.match)}</code> · {template.placement}
+          {hasPrefix(template) ? (
+            <>
+              matches <code>{textOf(template.match)}</code>
+            </>
+          ) : (
+            `a plan with ${plural(template.instances, "member")}`
+          )}{" "}
+          · {template.placement}
           {template.regional_copies && " · regional copies"}
           {template.grants === "fast" && " · fast grants"} · version {template.version}
         </p>
@@ -68,8 +77,8 @@ function Details({ template, error, onDone }: Props) {
         <LimitList resource={template} isBudget={role.isBudget} />
         <LaneList edit={edit} canChange={role.isOrdinary} />
       </div>
-      <Accounting resource={template} prefix={startOf(template)} />
-      <Instances template={template} />
+      <Accounting resource={template} prefix={hasPrefix(template) ? startOf(template) : ""} />
+      {hasPrefix(template) && <Instances template={template} />}
     </>
   );
 }
