@@ -118,7 +118,7 @@ test-system: setup-system ## Run the slow tests and those that need root: cluste
 	$(MAKE) test-rust-timed
 	$(MAKE) test-python-timed
 	$(MAKE) test-rust-slow
-	$(MAKE) --jobs 2 --output-sync test-chaos test-aging test-readme test-sim lint-extra lint-dependencies
+	$(MAKE) --jobs 2 --output-sync test-chaos test-aging test-definitions test-readme test-sim lint-extra lint-dependencies
 	$(MAKE) --jobs 2 --output-sync test-python-slow test-typescript-slow
 	$(MAKE) test-billing
 	$(MAKE) --jobs 2 --output-sync test-browser test-packages test-empty-cache
@@ -143,6 +143,10 @@ test-full-disk: ## Fill the disks of running nodes; part of test-rust-slow
 test-aging: ## Check that the checkpoint files follow the state, in one short run
 	scripts/venv.sh
 	$(PYTEST) tests/aging -k short
+
+test-definitions: ## Compare random edits of definitions with a naive model, in one short run
+	scripts/venv.sh
+	$(PYTEST) tests/definitions -k short
 
 test-readme: ## Run the README, the tutorial and the manual's slow examples
 	scripts/readme.py
@@ -213,7 +217,7 @@ test-release: setup-system ## Test the packages and the npm tarball, and run the
 ##@ Tier 4: long runs
 
 # .github/workflows/nightly.yml runs each of these targets as a job.
-NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-workerd test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace test-distance test-availability test-overload aging billing sim fuzz members chaos-night mutants
+NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-workerd test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace test-distance test-availability test-overload aging billing definitions sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
@@ -248,6 +252,7 @@ test-wan: debug-build ## Run the operator's commands with TLS and keys across di
 	sdk/python/.venv/bin/python -B -m pytest -q -rP -p no:cacheprovider tests/wan
 
 test-upgrade: debug-build ## Upgrade a cluster of each release under load, and roll it back
+	scripts/members/upgrade.py --from 9fc67b17
 	scripts/members/upgrade.py --from 3d48b592
 	scripts/members/upgrade.py --from 63cc6bdd
 	scripts/members/upgrade.py --from 61151e66
@@ -298,6 +303,10 @@ billing: debug-build ## Compare the bill with a provider's ledger, under every e
 	sdk/python/install.sh
 	sdk/typescript/check.sh prepare
 	RATEQUEUE_BILLING_SEED=$(or $(SEED),1) RATEQUEUE_BILLING_SEEDS=$(or $(SEEDS),20) $(PYTEST_BILLING) -k long --numprocesses 3
+
+definitions: debug-build ## Compare random edits of definitions with a naive model: SEEDS=200
+	scripts/venv.sh
+	RATEQUEUE_DEFINITIONS_SEED=$(or $(SEED),1) RATEQUEUE_DEFINITIONS_SEEDS=$(or $(SEEDS),200) $(PYTEST) tests/definitions -k long
 
 mutants: setup-system ## Check that the tests catch each deliberate bug
 	scripts/chaos/mutants --all

@@ -23,6 +23,7 @@ has the same API for asyncio, with `AsyncClient` in place of `Client`.
 
 A `Duration` is a number of seconds, a `timedelta`, or text such as `"1m30s"`. A `Load` is an integer,
 or a mapping from dimensions to integers. A `Target` is a resource name, or a list of them: a pool.
+An `Amount` is an integer. Money is an integer of millionths, or currency as text, such as `"2.50"`.
 """
 WIDTH = 100
 

@@ -25,7 +25,7 @@ jobs:
           - name: clients
             targets: >-
               debug-build test-python test-python-timed test-python-slow test-typescript test-typescript-slow
-              test-compat test-docs test-readme test-billing test-aging
+              test-compat test-docs test-readme test-billing test-aging test-definitions
           - name: system
             targets: >-
               debug-build test-chaos test-sim test-dashboard test-browser test-packages

@@ -320,7 +320,7 @@ def stream_reply() -> dict[str, object]:
 def stream_targets(binary: Path, rounds: int) -> Iterator[Target]:
     with clusters.cluster(binary) as cluster, provider["serving"]() as mock:
         url, account = f"http://{cluster.places[0]}", provider["Account"](mock)
-        create_preset(binary, url, "priced", "--price", "input=2.50,output=10")
+        create_preset(binary, url, "priced", "--price", "input=2.50,output=10,cache_read=2.50")
 
         def start(caller: Caller, mode: str) -> contextlib.AbstractContextManager[Ask]:
             command = (*caller.command[:-1], str(caller.command[-1]).format(mode))

@@ -33,7 +33,7 @@ CONNECTIONS = 4
 ATTEMPTS = 30
 RESOURCE = {
     "limits": {"slots": {"kind": "concurrency", "quota": LANES}},
-    "prices": {"input": 2_500_000, "output": 10_000_000},
+    "prices": {"input": 2_500_000, "output": 10_000_000, "cache_read": 2_500_000},
     "usage_days": 35,
 }
 LOAD = {"input": 1_000, "output": 3_000}

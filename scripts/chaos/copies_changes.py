@@ -45,7 +45,7 @@ class Administrator:
         self._send("PATCH", path, body, caps=caps, **target)
 
     def _send(self, method: str, path: str, body: Any, **change: Any) -> None:
-        """Retries with one key, because a second delete would reset the tenant's spend."""
+        """Retries with one key, because a second delete would be rejected."""
         stage, key = self._stage, f"change-{time.monotonic_ns()}"
 
         def response() -> tuple[int, Any] | None:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 GLOBAL = "global"
 # The caps of each template, by calendar period. A limit is named after its period. An average request costs 190.
 CAPS = {"month": {"month": 1_400}, "minute": {"minute": 1_400, "month": 3_800}}
-PRICES = {"input": 1_000_000, "output": 4_000_000}
+PRICES = {"input": 1_000_000, "output": 4_000_000, "cache_read": 1_000_000}
 # The slots of each region's resources. Requests wait for `busy`. The global group has only `model`.
 SLOTS = {"model": 1_000, "busy": 1}
 _VISIT_S = 12

@@ -82,7 +82,7 @@ def test_the_tests_reuse_every_library_of_the_server():
 
     server = libraries("build")
     assert len(server) > 100
-    assert server - libraries("test", "--workspace", "--no-run", "--test", "compat") == set()
+    assert server - libraries("test", "--workspace", "--no-run", "--test", "server") == set()
 
 
 def listed_by(target):

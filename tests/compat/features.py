@@ -161,11 +161,21 @@ def _paces(resources: Resources) -> None:
         resources.report(lease, "release", outcome="ok" if number < 10 else "throttled")
 
 
+def put_template(node: Client, name: str, template: dict[str, Any]) -> None:
+    """Puts a template whose limits on spend may be tiny. From 0.8.0, those must be spelled as currency."""
+    limits = {
+        key: {**limit, "quota": f"{limit['quota'] / 10**6:.6f}"} if limit.get("cost") == "spend" else limit
+        for key, limit in template["limits"].items()
+    }
+    if node.request("PUT", f"/v1/templates/{name}", {**template, "limits": limits})[0] not in (200, 201):
+        node.ok("PUT", f"/v1/templates/{name}", template)
+
+
 def _budgets(resources: Resources) -> None:
     caps = {"tenant": {"spend_per_day": {**DAILY, "cost": "spend"}}, "member": {"day": {**DAILY, "quota": 150}}}
     for name, limits in caps.items():
         template = {"match": resources.name(f"{name}:*"), "limits": limits}
-        resources.node.ok("PUT", f"/v1/templates/{resources.name(name)}", template)
+        put_template(resources.node, resources.name(name), template)
     resources.put(
         "paid",
         {"day": DAILY},
@@ -305,10 +315,14 @@ def remove_regions(cluster: LocalCluster) -> None:
         lease = node.ok("POST", f"{path}/acquire", {})
         node.ok("POST", f"/v1/leases/{lease['id']}/release")
         node.ok("DELETE", path)
-        code, output = cluster.command("remove-node", "--id", str(number), "--shrink").wait()
-        if code:
-            raise Failed(f"`remove-node` exited with {code}: {output}")
-        cluster.forget(number)
+        remove_node(cluster, number)
+
+
+def remove_node(cluster: LocalCluster, number: int) -> None:
+    code, output = cluster.command("remove-node", "--id", str(number), "--shrink").wait()
+    if code:
+        raise Failed(f"`remove-node` exited with {code}: {output}")
+    cluster.forget(number)
 
 
 def removal_warnings(node: Client) -> list[list[str]]:

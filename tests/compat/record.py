@@ -19,8 +19,10 @@ from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
 
+import definitions
 import features
 import replay
+import restores
 import saved_series
 import state
 import surface
@@ -109,6 +111,30 @@ def record_removals(binary: Path, data: Path) -> list[list[str]]:
     return warnings
 
 
+def record_restores(binary: Path, data: Path, partial_backup: Path) -> list[list[str]]:
+    """Writes the data directory of a node whose cluster has restored a region, and returns the node's warnings."""
+    with tempfile.TemporaryDirectory() as scratch, LocalCluster(binary, Path(scratch)) as cluster:
+        restores.restore_region(cluster, partial_backup)
+        warnings = restores.warnings(cluster.client(1))
+        cluster.kill(1)
+        shutil.copytree(cluster.data_of(1), data)
+    return warnings
+
+
+def record_definitions(binary: Path, data: Path) -> None:
+    """Writes a data directory with definitions, and saves how the release decides requests on a copy of it."""
+    with tempfile.TemporaryDirectory() as scratch:
+        with serve(binary, data) as node:
+            features.wait_for_highest_level(node)
+            definitions.populate(node, "checkpoint")
+            run(binary, "backup", "--url", node.url, "--to", Path(scratch, "discarded")).check_returncode()
+            definitions.populate(node, "log")
+        with serve(binary, shutil.copytree(data, Path(scratch, "data"))) as node:
+            level = node.ok("GET", "/v1/cluster")["groups"]["local"]["feature_level"]
+            result = {"level": level, "definitions": definitions.read(node), "outcomes": definitions.decide(node)}
+    data.with_suffix(".outcomes.json").write_text(json.dumps(result))
+
+
 def record_replay(binary: Path, data: Path) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         copy = shutil.copytree(data, Path(scratch, "data"))
@@ -126,7 +152,9 @@ def main() -> None:
         record_traffic(binary, out / "traffic")
         record_history(binary, out / "traffic")
         facts["removal_warnings"] = record_removals(binary, out / "removals")
-        for data in ("data", "traffic", "removals"):
+        facts["restore_warnings"] = record_restores(binary, out / "restores", out / "partial-backup")
+        record_definitions(binary, out / "definitions")
+        for data in ("data", "traffic", "removals", "restores", "definitions"):
             record_replay(binary, out / data)
         facts["cli"] = sorted(set(surface.cli(binary)))
         facts["documented_metrics"] = sorted(surface.documented_metrics(page.read_text())) if page.exists() else []

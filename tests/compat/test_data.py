@@ -67,3 +67,19 @@ def test_a_backup_restores(release, tmp_path):
     assert restored.returncode == 0, restored.stderr
     with serve(BINARY, data, "node", *this_node, "--peer", "127.0.0.1:0", "--auth=on") as node:
         assert_intact(node, release)
+        features.until(lambda: not (data / "lost-days.json").exists())
+    # The cluster has recorded the gap, although the backup's feature level could not.
+    with serve(BINARY, data, "node", *this_node, "--peer", "127.0.0.1:0") as node:
+        warnings = node.ok("GET", "/v1/usage?from=2020-01-01")["warnings"]
+        assert sum("the cluster was restored from a backup" in warning for warning in warnings) == 1
+
+
+@pytest.mark.parametrize("release", ["0.7.0"], indirect=True)
+def test_a_restore_that_is_held_at_level_9_reports_its_gap(release, tmp_path):
+    data = tmp_path / "data"
+    run(BINARY, "restore", "--from", release.directory / "backup", "--data", data).check_returncode()
+    with serve(BINARY, data, "dev", "--feature-level-max", "9") as node:
+        report = run(BINARY, "usage", "--from", "2020-01", "--url", node.url)
+        assert report.returncode == 1 and "the cluster was restored" in report.stderr
+        assert {group["feature_level"] for group in node.ok("GET", "/v1/cluster")["groups"].values()} == {9}
+    assert (data / "lost-days.json").exists()

@@ -12,6 +12,14 @@ from recorded import since
 
 every_release = pytest.mark.parametrize("release", since("082aae7"), indirect=True)
 
+# The first is the highest level that the binary knows. The changelog of 0.8.0 has upgrade steps for the others.
+CHANGED_DEFAULTS = (
+    "--feature-level-max default",
+    "create --max-wait default 1m",
+    "create --placement default the",
+    "create --usage-days default 0",
+)
+
 
 @pytest.fixture
 def document():
@@ -36,8 +44,7 @@ def test_no_request_needs_more_than_before(release, document):
 
 @every_release
 def test_the_cli_is_still_offered(release):
-    # That default is the highest level that the binary knows.
-    released = [fact for fact in release.facts["cli"] if "--feature-level-max default" not in fact]
+    released = [fact for fact in release.facts["cli"] if not any(changed in fact for changed in CHANGED_DEFAULTS)]
     assert missing(released, surface.cli(BINARY)) == []
 
 

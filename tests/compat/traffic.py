@@ -21,6 +21,7 @@ from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
 
+from features import put_template
 from launcher import Client
 
 Json = dict[str, Any]
@@ -168,11 +169,11 @@ def send(node: Client, seconds: float) -> None:
     """Puts the resources, and keeps them busy. The last jobs can take eight seconds longer."""
     level = min(group["feature_level"] for group in node.ok("GET", "/v1/cluster")["groups"].values())
     caps = {"spend_per_window": rate(2500, cost="spend", algorithm="sliding_window")}
-    node.ok("PUT", "/v1/templates/traffic", {"match": "traffic:tenant:*", "limits": caps})
+    put_template(node, "traffic", {"match": "traffic:tenant:*", "limits": caps})
     if level >= 7:
         caps = {"spend_per_minute": {"kind": "rate", "quota": 10_000, "period": "minute", "cost": "spend"}}
         world = {"match": "traffic:world:*", "limits": caps, "placement": "global", "regional_copies": True}
-        node.ok("PUT", "/v1/templates/traffic-world", world)
+        put_template(node, "traffic-world", world)
     workers = []
     for name, (definition, provider) in scenarios(level).items():
         node.ok("PUT", f"/v1/resources/traffic:{name}", definition)

@@ -26,6 +26,7 @@ PAGES = {
     "docs/recipes.md": 12,
     "docs/troubleshooting.md": 0,
     "docs/guarantees.md": 0,
+    "docs/reference/api-resources.md": 0,
     "docs/reference/input.md": 0,
     "docs/clients/command-line.md": 0,
     "docs/clients/providers.md": 1,

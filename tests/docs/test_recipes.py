@@ -75,8 +75,8 @@ def test_a_ceiling_and_a_spending_cap_survive_a_restart_of_every_program(node, a
         if block.kind in ("sh", "python"):
             shell.run(block)
     sh(shell, "ratequeue template create caps --match 'cap:*' --spend 1/month")
-    sh(shell, "ratequeue template set openai --price input=10,output=10 --budget 'cap:{lane}'")
-    sh(shell, "ratequeue resource set cap:small --spend 0.001/month")
+    sh(shell, "ratequeue template set openai --price input=10,output=10,cache_read=10 --budget 'cap:{lane}'")
+    sh(shell, "ratequeue resource set cap:small --spend 0.001/month --create")
     for block in blocks:
         if block.kind == "python":
             shell.run(block)

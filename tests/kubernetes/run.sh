@@ -6,8 +6,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-# Release 0.6.0.
-previous=3d48b592
+# Release 0.7.0.
+previous=9fc67b17
 packages=(kubernetes-server=1.34 kubernetes-client=1.34 "kubernetes-helm=${HELM_VERSION:-3.19}" etcd)
 tools=$PWD/target/tools/kubernetes
 

@@ -87,7 +87,7 @@ def test_a_saturated_cluster_fills_the_panels_and_raises_no_alert(cluster):
 
 
 def test_budgets_that_run_out_and_a_provider_that_keeps_rejecting(cluster):
-    cluster.shell("ratequeue resource set tenant:override --spend 200/month")
+    cluster.shell("ratequeue resource set tenant:override --spend 200/month --create")
     for lane, dollars in {"below": 79, "near": 81, "over": 102, "override": 202, "runaway": 150}.items():
         request(cluster, "paid/gpt-4o", {**USED, "billed": {"output": dollars * 100_000}}, lane)
 

@@ -63,7 +63,7 @@ def test_bootstrap_keys_backup_and_restore(cluster):
     # An override in another region takes the most round trips.
     for placement in ("ap", "global"):
         cluster.cli(f"template create {placement} --match {placement}:* --spend 100/month --placement {placement}")
-        cluster.cli(f"resource set {placement}:acme --spend 500/month")
+        cluster.cli(f"resource set {placement}:acme --spend 500/month --create")
 
     back_up_and_restore(cluster)
     cluster.cli("cluster transfer-leader --group global --to 4")

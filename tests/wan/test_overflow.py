@@ -17,7 +17,7 @@ JOBS = 200
 REFILL_S = 2
 MODEL = {
     "limits": {"rpm": {"kind": "rate", "algorithm": "token_bucket", "quota": 300, "window_ms": 60_000, "cost": "one"}},
-    "prices": {"input": 2_500_000, "output": 10_000_000},
+    "prices": {"input": 2_500_000, "output": 10_000_000, "cache_read": 2_500_000},
     "budgets": ["tenant:{lane}"],
     "usage_days": 35,
 }

@@ -8,7 +8,11 @@ from deployment import deployed
 
 RECIPE = """
 cat > caps.yaml <<'END'
-x-model: &model {placement: global, preset: openai, price: {input: 2.50, output: 10}, budgets: ["tenant:{lane}"]}
+x-model: &model
+  placement: global
+  preset: openai
+  price: {input: 2.50, output: 10, cache_read: 2.50}
+  budgets: ["tenant:{lane}"]
 templates:
   tenants: {match: "tenant:*", spend: 100/month, placement: global}
 resources:
@@ -57,7 +61,7 @@ def test_a_cap_holds_across_regions_and_through_the_loss_of_one(tmp_path):
 
         cluster.cli("cluster remove-node --id 1 --shrink", site="us")
         assert not grants("us", "acme", 1)
-        warning, rows = cluster.cli("usage --lane acme --by lane --json", site="us").split("\n", 1)
+        warning, rows = cluster.cli("usage --lane acme --by lane --json --allow-partial", site="us").split("\n", 1)
         assert "region eu was removed" in warning
         [usage] = json.loads(rows)
         assert (usage["leases"], usage["spend"]) == (40, 100_000_000)

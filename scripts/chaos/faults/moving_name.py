@@ -15,8 +15,7 @@ def strike(stage: Stage) -> dict[str, object]:
         if home:
             call, wanted, home = ("DELETE", path, None, f"{name}-{nth}"), 204, None
         else:
-            # Without a placement it lives in the region of the node that is asked.
-            placement = stage.random.choice([{}, {"placement": stage.random.choice([*stage.regions, "global"])}])
+            placement = {"placement": stage.random.choice([*stage.regions, "global"])}
             call, wanted = ("PUT", path, {"limits": _LIMITS} | placement, f"{name}-{nth}"), 201
         status, said = stage.ask(*call)
         stage.require(status == wanted, f"{call} was answered {status}: {said}")

@@ -23,7 +23,11 @@ class _Lanes:
         self.waiting: dict[str, set[str]] = defaultdict(set)
 
     def settings(self, lane: str) -> dict[str, Any]:
-        return self.configured.get(lane, self.configured.get("*", {}))
+        """Returns a lane's entry, with the fields and the ceilings that it inherits from `*`."""
+        default, own = self.configured.get("*", {}), self.configured.get(lane, {})
+        reserve = own.get("reserve", {})
+        inherited = {limit: max(units, reserve.get(limit, 0)) for limit, units in default.get("max", {}).items()}
+        return default | own | {"max": inherited | own.get("max", {})}
 
     def apply(self, decision: Decision) -> str | None:
         """Updates the waiters. Returns the decision's lane, or `None` if it has no known request."""

@@ -106,6 +106,12 @@ class Lanes(unittest.TestCase):
         run.take("r", lane="a" if bug else "b")
 
     @found_by("lane-max")
+    def test_a_lane_with_an_entry_inherits_the_ceiling(run, bug):
+        run.put("r", slots(5), lanes={"*": {"max": {"slots": 1}}, "a": {"weight": 2}})
+        run.take("r", lane="a")
+        run.take("r", lane="a" if bug else "b")
+
+    @found_by("lane-max")
     def test_a_ceiling_counts_the_window_less_refunds(run, bug):
         run.put("r", window(20, 1_000), lanes={"a": {"max": {"rpm": 4}}})
         run.take("r", lane="a", load=4)
