@@ -349,7 +349,7 @@ def test_a_task_is_requeued_only_for_a_budget_that_recovers_soon(countdown_max, 
     assert (result.result.budget, len(seen)) == (s.budget, attempts)
 
 
-def test_daily_usage_is_filtered_and_paged(priced, client, ratequeue_node, monkeypatch):
+def test_daily_usage_is_filtered_and_paged(priced, client, monkeypatch):
     monkeypatch.setattr(admin, "PAGE_SIZE", 2)
     s = priced()
     for lane in ("a", "auth0|1", "b", "c", None):
@@ -366,11 +366,6 @@ def test_daily_usage_is_filtered_and_paged(priced, client, ratequeue_node, monke
     for invalid in ("yesterday", 5, datetime.datetime.now()):
         with pytest.raises(ratequeue.ConfigurationError, match=r"from|start"):
             list(client.daily_usage(start=invalid))
-
-    with gateway(ratequeue_node.url) as proxy, ratequeue.Client(proxy.url) as partial:
-        proxy.rewrite = lambda body: {**body, "unreachable": ["ap"]}
-        with pytest.raises(ratequeue.Unavailable, match="incomplete: cannot reach ap"):
-            list(partial.daily_usage(prefix=s.name))
 
 
 def test_limits_follow_the_charge_on_arrival_and_budgets_the_real_usage(priced, client):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Optional
+from typing import Any, Optional
 
 from ._remaining import LimitStatus, parse
 
@@ -120,6 +120,27 @@ class Unavailable(RateQueueError):
         super().__init__(message, code=code, status=status, request_id=request_id)
         self.no_effect = no_effect
         self.retry_after = retry_after
+
+
+class IncompleteReport(Unavailable):
+    """A usage report may lack usage, so it is unfit for an invoice. ``allow_partial=True`` accepts such a report.
+
+    ``gaps`` describes each cause, such as expired rows, and ``rows`` has the rows that the server returned. ``unreachable``
+    names the placements that did not respond. If it is empty, a retry finds the same gaps.
+    """
+
+    def __init__(
+        self,
+        message: str,
+        *,
+        gaps: Sequence[str] = (),
+        unreachable: Sequence[str] = (),
+        rows: Sequence[dict[str, Any]] = (),
+    ) -> None:
+        super().__init__(message, no_effect=True)
+        self.gaps = tuple(gaps)
+        self.unreachable = tuple(unreachable)
+        self.rows = list(rows)
 
 
 class AuthError(RateQueueError):

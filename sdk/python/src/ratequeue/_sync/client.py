@@ -16,12 +16,12 @@ from .._core.admin import Resource
 from .._core.durations import Duration
 from .._core.flows import Core
 from .._core.names import Id
+from .._core.report import UsageReport
 from .._core.resource import Amount, InheritingSettings, ResourceChanges, ResourceSettings
 from .._core.settings import RETRY_TIMEOUT, TRY_RETRY_TIMEOUT, CaFile, OnUnavailable, OnWait, Settings, Urls, settings
 from .._core.wire import Load, Request, Response, Target, check_name
 from .._limited import LoadOf
 from .._runtime.threads import SyncRunners
-from ..errors import Unavailable
 from .decorator import F, holding
 from .lease import Acquire, Lease
 
@@ -367,18 +367,24 @@ class Client:
         start: Union[date, str, None] = None,
         end: Union[date, str, None] = None,
         period: Optional[str] = None,
+        allow_partial: bool = False,
     ) -> Iterator[dict[str, Any]]:
-        """Iterates over the usage by ``resource``, ``lane`` and UTC ``day``, in that order, fetching pages as needed.
+        """Iterates over the usage by ``resource``, ``lane`` and UTC ``day``, in that order.
 
-        A row also has ``leases``, ``estimated``, ``used``, ``dimensions``, and with prices ``spend`` in millionths. ``prefix``
-        selects resources. ``start`` and ``end`` are inclusive, and default to the current month. Needs RateQueue 0.3.0 and
-        ``usage_days`` on the resource. Raises :class:`Unavailable` after the last row if a region's rows are missing.
+        A row also has ``leases``, ``estimated``, ``used``, ``dimensions``, and with prices ``spend`` in millionths.
+        ``estimated_spend`` is the unmeasured part of ``spend``, and is absent if unknown. A resource has daily rows only with
+        ``usage_days``.
 
-        From RateQueue 0.4.0, ``estimated_spend`` is the unmeasured part of ``spend``, and is absent if unknown. ``period="month"``
+        ``prefix`` selects resources. ``start`` and ``end`` are inclusive, and default to the current month. ``period="month"``
         lists months, which resources with prices keep for 13 months, and ``"auto"`` whole months plus the days that they do not
-        include. Dates that may lack usage log a warning.
+        include.
+
+        The whole report is read before the first row is returned. If it may lack usage, for example because rows have expired
+        or a region is unreachable, the iterator raises :class:`IncompleteReport` instead. With ``allow_partial``, it fetches
+        pages as needed, and only logs the gaps.
         """
-        return self._pages(functools.partial(admin.daily_usage, prefix, lane, start, end, period), complete=True)
+        page = functools.partial(admin.daily_usage, prefix, lane, start, end, period)
+        return self._pages(page, UsageReport(allow_partial))
 
     def close(self) -> None:
         """Waits briefly for pending releases, and closes the connections (with asyncio, those of the running loop).
@@ -453,19 +459,19 @@ class Client:
         self._core.known.store(copy.deepcopy(view))
         return view
 
-    def _pages(self, page: Callable[[Optional[str]], Request], complete: bool = False) -> Iterator[dict[str, Any]]:
+    def _pages(
+        self, page: Callable[[Optional[str]], Request], report: Optional[UsageReport] = None
+    ) -> Iterator[dict[str, Any]]:
         cursor: Optional[str] = None
-        missing: set[str] = set()
         while True:
             response = self._send(page(cursor))
             items, cursor = responses.page(response)
-            if complete:
-                missing.update(responses.view(response).get("unreachable") or ())
-            yield from items
+            for item in items if report is None else report.add(response, items):
+                yield item
             if cursor is None:
                 break
-        if missing:
-            raise Unavailable(f"the list is incomplete: cannot reach {', '.join(sorted(missing))}", no_effect=True)
+        for item in () if report is None else report.finish():
+            yield item
 
     def _send(self, request: Request) -> Response:
         runner = self._runners.current()
