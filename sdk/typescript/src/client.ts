@@ -1,6 +1,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { Acquisition, HOLD_MS } from "./acquire.js";
 import { Cluster } from "./cluster.js";
+import { dailyUsage } from "./daily-usage.js";
 import type { Deployment } from "./deployments.js";
 import { Blocked, ConfigurationError } from "./errors.js";
 import { Estimator } from "./estimator.js";
@@ -17,7 +18,6 @@ import { bindSteps } from "./generators.js";
 import { Holder, holders } from "./holder.js";
 import { type Installation, install } from "./install.js";
 import { Lease } from "./lease.js";
-import { listPath, pages } from "./management.js";
 import { LongPolls } from "./polls.js";
 import type { Memory } from "./pool.js";
 import { estimateBehind } from "./providers/maximum.js";
@@ -32,12 +32,12 @@ import type {
   AcquireOptions,
   ClientOptions,
   DailyUsage,
-  Id,
+  DailyUsageOptions,
   RequestOptions,
   Target,
   TryAcquireOptions,
 } from "./types.js";
-import { checkDuration, checkLane, checkOnUnavailable, checkOptions, invalid } from "./validate.js";
+import { checkDuration, checkOnUnavailable, checkOptions, invalid } from "./validate.js";
 import { IS_WORKERD } from "./workerd.js";
 
 const TRY_PATIENCE_MS = 1000;
@@ -155,25 +155,15 @@ export class RateQueue implements AsyncDisposable {
 
   /**
    * Iterates over the usage by resource, lane and UTC day, for resources with `usage_days`. `from` and
-   * `to` are inclusive, such as `2026-12-01`, and default to the current month. Throws `Unavailable`
-   * after the last row if a region's rows are missing.
+   * `to` are inclusive, such as `2026-12-01`, and default to the current month. `period: "month"` lists
+   * months, which resources with prices keep for 13 months, and `"auto"` whole months plus the days that
+   * they do not include.
    *
-   * From RateQueue 0.4.0, `period: "month"` lists months, which resources with prices keep for 13 months,
-   * and `"auto"` whole months plus the days that they do not include. Dates that may lack usage log a warning.
+   * If the report may lack usage, as when rows have expired or a region is unreachable, it throws
+   * `IncompleteReport` before the first row, unless `allowPartial` is set.
    */
-  dailyUsage(
-    filters: {
-      prefix?: string;
-      lane?: Id;
-      from?: string;
-      to?: string;
-      period?: "day" | "month" | "auto";
-    } = {},
-  ): AsyncGenerator<DailyUsage> {
-    checkOptions(filters, ["prefix", "lane", "from", "to", "period"]);
-    const lane = filters.lane === undefined ? undefined : checkLane(filters.lane);
-    const path = listPath("/v1/usage", { ...filters, lane });
-    return pages(this.#cluster, { method: "GET", path, subject: "list" }, { complete: true });
+  dailyUsage(options: DailyUsageOptions = {}): AsyncGenerator<DailyUsage> {
+    return dailyUsage(this.#cluster, options);
   }
 
   /**

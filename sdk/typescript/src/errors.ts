@@ -1,5 +1,5 @@
 import { parseRemaining } from "./remaining.js";
-import type { LimitStatus } from "./types.js";
+import type { DailyUsage, LimitStatus } from "./types.js";
 
 /** Details that come with an error. */
 export interface ErrorDetails {
@@ -103,6 +103,27 @@ export class Unavailable extends RateQueueError {
   constructor(message: string, details: ErrorDetails = {}) {
     super(message, details);
     this.noEffect = details.noEffect ?? false;
+  }
+}
+
+/** A usage report may lack usage, so it is unfit for an invoice. The option `allowPartial` accepts it. */
+export class IncompleteReport extends Unavailable {
+  override name = "IncompleteReport";
+  /** A description of each gap, such as expired rows or an unreachable region. */
+  readonly gaps: readonly string[];
+  /** The placements that did not respond. If it is empty, a retry finds the same gaps. */
+  readonly unreachable: readonly string[];
+  /** The rows that the server returned. */
+  readonly rows: readonly DailyUsage[];
+
+  constructor(
+    message: string,
+    report: Partial<Pick<IncompleteReport, "gaps" | "unreachable" | "rows">> = {},
+  ) {
+    super(message, { noEffect: true });
+    this.gaps = report.gaps ?? [];
+    this.unreachable = report.unreachable ?? [];
+    this.rows = report.rows ?? [];
   }
 }
 

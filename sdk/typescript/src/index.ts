@@ -7,6 +7,7 @@ export {
   Blocked,
   ConfigurationError,
   Conflict,
+  IncompleteReport,
   LeaseLost,
   LoadTooLarge,
   NotFound,

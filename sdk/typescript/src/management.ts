@@ -118,21 +118,22 @@ export function listPath(path: string, filters: Record<string, string | undefine
   return `${path}?limit=${PAGE_SIZE}${query.join("")}`;
 }
 
-/** Iterates over a list. If it must be `complete`, throws at its end if a group was unreachable. */
-export async function* pages<T>(cluster: Cluster, call: Call, { complete = false } = {}): AsyncGenerator<T> {
-  const missing = new Set<unknown>();
+/** One page of a list. */
+export type Page<T> = Record<string, unknown> & { items: T[] };
+
+/** Iterates over the pages of a list. */
+export async function* pages<T>(cluster: Cluster, call: Call): AsyncGenerator<Page<T>> {
   for (let path = call.path; ; ) {
     const reply = await cluster.call({ ...call, path });
-    const { items, next_cursor, unreachable } = objectOf(reply);
-    if (!Array.isArray(items)) throw foreign(reply);
-    if (complete && Array.isArray(unreachable)) for (const group of unreachable) missing.add(group);
-    yield* items;
-    if (typeof next_cursor !== "string") break;
-    path = `${call.path}&cursor=${encodeURIComponent(next_cursor)}`;
+    const page = objectOf(reply);
+    if (!Array.isArray(page.items)) throw foreign(reply);
+    yield page as Page<T>;
+    if (typeof page.next_cursor !== "string") return;
+    path = `${call.path}&cursor=${encodeURIComponent(page.next_cursor)}`;
   }
-  if (missing.size > 0) {
-    throw new Unavailable(`The list is incomplete: cannot reach ${[...missing].join(", ")}.`, {
-      noEffect: true,
-    });
-  }
+}
+
+/** Iterates over the items of a list. */
+export async function* items<T>(cluster: Cluster, call: Call): AsyncGenerator<T> {
+  for await (const page of pages<T>(cluster, call)) yield* page.items;
 }

@@ -1,5 +1,5 @@
 import { type Cluster, resourceCall } from "./cluster.js";
-import { applyPatch, CHANGE_OPTIONS, flagQuery, listPath, pages, put } from "./management.js";
+import { applyPatch, CHANGE_OPTIONS, flagQuery, items, listPath, put } from "./management.js";
 import { objectOf } from "./replies.js";
 import type { ResourceCache } from "./resource-cache.js";
 import type { Call, Reply } from "./transport.js";
@@ -94,7 +94,7 @@ export class Resources {
   /** Iterates over the resources in name order: all, those with a `prefix`, or the instances of a `template`. */
   list(filters: { prefix?: string; template?: string } = {}): AsyncGenerator<ResourceView> {
     checkOptions(filters, ["prefix", "template"]);
-    return pages(this.#cluster, { method: "GET", path: listPath("/v1/resources", filters), subject: "list" });
+    return items(this.#cluster, { method: "GET", path: listPath("/v1/resources", filters), subject: "list" });
   }
 
   /** Iterates over the held leases and then the queue of a resource, or of one of its lanes. */
@@ -105,7 +105,7 @@ export class Resources {
   ): AsyncGenerator<LeaseView> {
     if (![undefined, "held", "waiting"].includes(state)) throw invalid("state", state, "held or waiting");
     const path = listPath("/leases", { state, lane: laneOf(options) });
-    yield* pages<LeaseView>(this.#cluster, resourceCall("GET", name, path));
+    yield* items<LeaseView>(this.#cluster, resourceCall("GET", name, path));
   }
 
   async #usage(call: Call): Promise<Usage> {

@@ -1,5 +1,5 @@
 import { type Cluster, templateCall } from "./cluster.js";
-import { applyPatch, CHANGE_OPTIONS, flagQuery, listPath, pages, put } from "./management.js";
+import { applyPatch, CHANGE_OPTIONS, flagQuery, items, listPath, put } from "./management.js";
 import { objectOf } from "./replies.js";
 import type { Call } from "./transport.js";
 import type { ChangeOptions, Changes, PatchOptions, PutOptions, Template, TemplateView } from "./types.js";
@@ -55,7 +55,7 @@ export class Templates {
 
   /** Iterates over all templates in name order. */
   list(): AsyncGenerator<TemplateView> {
-    return pages(this.#cluster, { method: "GET", path: listPath("/v1/templates"), subject: "list" });
+    return items(this.#cluster, { method: "GET", path: listPath("/v1/templates"), subject: "list" });
   }
 
   async #view(call: Call): Promise<TemplateView> {

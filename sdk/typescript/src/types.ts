@@ -333,6 +333,18 @@ export interface Usage extends Pick<Stats, "limits" | "resets_in_ms"> {
   lane?: LaneLimits;
 }
 
+export interface DailyUsageOptions {
+  /** Selects the resources whose names start with this text. */
+  prefix?: string | undefined;
+  lane?: Id | undefined;
+  from?: string | undefined;
+  to?: string | undefined;
+  /** Default: `day`. */
+  period?: "day" | "month" | "auto" | undefined;
+  /** Returns the rows of a report that may lack usage, and logs its gaps as warnings. Default: false. */
+  allowPartial?: boolean | undefined;
+}
+
 /** The leases of one resource and lane that ended on one UTC day. */
 export interface DailyUsage {
   /** A monthly row has the first day of its month. */

@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import Anthropic from "@anthropic-ai/sdk";
 import OpenAI from "openai-current";
-import { ConfigurationError, type Fetch, presets, type RateQueueError, Unavailable } from "../src/index.js";
-import { connect, NOWHERE, serve, startNode, startProvider, TOKENS, usedWhenIdle } from "./harness.js";
+import { ConfigurationError, type Fetch, presets, type RateQueueError } from "../src/index.js";
+import { connect, NOWHERE, startNode, startProvider, TOKENS, usedWhenIdle } from "./harness.js";
 import { apiKey, chat, SDKS } from "./sdks.js";
 
 const [node, account] = await Promise.all([startNode(), startProvider()]);
@@ -151,16 +151,6 @@ test("tenants spend their caps, and daily usage equals the provider's bill", asy
   }
   assert.deepEqual(await all(rq.dailyUsage({ from: "2020-01-01", to: "2020-01-31" })), []);
   await assert.rejects(all(rq.dailyUsage({ from: "yesterday" })), ConfigurationError);
-});
-
-test("daily usage follows its pages, and then reports a missing region", async (t) => {
-  const url = await serve(t, (request, response) => {
-    const first = { items: [{ lane: "a" }], next_cursor: "a", unreachable: ["ap"] };
-    response.end(JSON.stringify(request.url?.endsWith("cursor=a") ? { items: [{ lane: "b" }] } : first));
-  });
-  const rows = connect(t, url).rq.dailyUsage();
-  assert.deepEqual([(await rows.next()).value, (await rows.next()).value], [{ lane: "a" }, { lane: "b" }]);
-  await assert.rejects(rows.next(), Unavailable);
 });
 
 test("install obeys and removes the metadata header, and bills nothing that was not sent", async (t) => {

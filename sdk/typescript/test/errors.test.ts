@@ -8,7 +8,7 @@ test("an error keeps its name when a minifier renames its class", () => {
   const classes = Object.entries(api).filter(
     ([, value]) => typeof value === "function" && value.prototype instanceof Error,
   ) as [string, typeof api.RateQueueError][];
-  assert.equal(classes.length, 12);
+  assert.equal(classes.length, 13);
   for (const [name, Class] of classes) {
     Object.defineProperty(Class, "name", { value: "D" });
     assert.equal(new Class("message").name, name);
