@@ -28,7 +28,7 @@ SCENARIOS = json.loads((Path(__file__).parents[2] / "conformance" / "scenarios.j
 HELD_AT_MOST = 20_000
 """Milliseconds for which a call may be held open: common load balancers cut it after 29 or 30 s."""
 HELD_BY_DEFAULT = 30_000
-"""Default of older servers."""
+"""Counted for an acquire without ``hold_ms``, so that such a request fails the check."""
 PLAYS_MAX = 4
 """Scenarios at a time. They share one interpreter, and some count in tenths of a second."""
 Plays = dict[tuple[str, str], Future[None]]

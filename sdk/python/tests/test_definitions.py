@@ -6,7 +6,7 @@ import asyncio
 import uuid
 
 import pytest
-from gateway import gateway, problem
+from gateway import gateway
 
 import ratequeue
 from ratequeue import presets
@@ -135,16 +135,6 @@ def test_the_server_judges_money(client, name, tenant):
     with pytest.raises(ratequeue.ConfigurationError, match=r"currency such as '2\.50'"):
         client.resources.set_usage(tenant, {"cap": 2.5})
     assert client.resources.set_usage(tenant, {"cap": 3_000_000})["limits"]["cap"]["used"] == 3_000_000
-
-
-def test_a_preset_with_a_plan_has_no_older_form(ratequeue_node, name):
-    with gateway(ratequeue_node.url) as gate, ratequeue.Client(gate.url, retry_timeout=0.3) as client:
-        gate.intercept = lambda seen: problem(503, "feature-not-enabled")
-        with pytest.raises(ratequeue.Unavailable, match="feature-not-enabled"):
-            client.templates.put(name, presets.openai())
-        with pytest.raises(ratequeue.Unavailable, match="feature-not-enabled"):
-            client.resources.put(name, {**presets.openai(rpm=5), "plan": "pro"})
-        assert all(body["feedback"]["adaptive"] for body in gate.bodies(name))
 
 
 @pytest.mark.parametrize("timeout", [None, 1200])

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import time
-from typing import Any, Callable, Optional
+from typing import Any, Callable
 
 import httpx
 import pytest
-from gateway import Reply, Seen, gateway, problem
 
 import ratequeue
 from ratequeue import presets
@@ -47,21 +45,3 @@ def test_a_patch_of_a_burst_can_be_retried(limit: str, change: Any, ratequeue_no
         first, second = (http.patch(f"/v1/resources/{name}", json={"limits": {limit: change}}) for _ in range(2))
     assert (first.status_code, second.status_code) == (200, 200)
     assert before < first.json()["version"] == second.json()["version"]
-
-
-def test_an_older_server_gets_the_preset_without_the_field(ratequeue_node: Node, make: Make) -> None:
-    def reject(seen: Seen) -> Optional[Reply]:
-        is_new = "preset_burst" in json.dumps(seen.body)
-        return problem(400, "bad-request", detail="unknown field `preset_burst`") if is_new else None
-
-    name = make()
-    with gateway(ratequeue_node.url) as proxy, ratequeue.Client(proxy.url) as client:
-        proxy.intercept = reject
-        for view in (
-            client.resources.put(name, PRESET),
-            client.resources.patch(name, {"limits": {"tpm": TPM, "slots": None}}),
-            client.templates.put(name, PRESET, match=f"{name}/*"),
-            client.templates.patch(name, PRESET),
-        ):
-            assert (view["limits"]["tpm"]["burst"], view["feedback"]["adaptive"]) == (60_000, True)
-    assert TPM["preset_burst"] == 60_000

@@ -297,15 +297,13 @@ def test_an_exit_during_an_outage_logs_every_report(priced, gate):
     assert run_program(s, gate.url, code).count("lane acme") == 5
 
 
-@pytest.mark.parametrize("is_older", [False, True])
-def test_one_hour_cache_writes_have_their_price_unless_the_server_is_older(is_older, priced, gate):
-    s, unknown = priced(), problem(400, "bad-request", detail="unknown field `estimated`")
+def test_one_hour_cache_writes_have_their_price(priced):
+    s = priced()
     s.client.resources.patch(s.name, {"prices": {"cache_write_1h": 2 * 10**6}})
-    gate.intercept = lambda seen: unknown if is_older and "estimated" in seen.body else None
     writes = {"cache_creation_input_tokens": 50, "cache_creation": {"ephemeral_1h_input_tokens": 30}}
-    with ratequeue.Client(gate.url) as client, client.acquire(s.name, LOAD) as lease:
+    with s.client.acquire(s.name, LOAD) as lease:
         lease.report_from({"usage": {"input_tokens": 0, "output_tokens": 0, **writes}})
-    assert bill(s) == (FEE + (50 if is_older else 80), 0)
+    assert bill(s) == (FEE + 80, 0)
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,6 @@ from typing import Any, Callable
 
 import httpx
 import pytest
-from gateway import gateway, problem
 from waiting import eventually
 
 import ratequeue
@@ -125,12 +124,7 @@ def test_the_local_fallback_charges_the_estimate(own_node: Node) -> None:
             ask(client, "r")
 
 
-@pytest.mark.parametrize(("is_older", "minute"), [(False, 2000), (True, 50)])
-def test_only_the_minute_keeps_the_charge_on_arrival(
-    ratequeue_node: Node, make: Make, is_older: bool, minute: int
-) -> None:
-    name, unknown = make(**MIRROR), problem(400, "bad-request", detail="unknown field `counted_window_ms`")
-    with gateway(ratequeue_node.url) as server, ratequeue.Client(server.url) as client:
-        server.intercept = lambda seen: unknown if is_older and "counted_window_ms" in seen.body else None
-        ask(client, name, headers={"openai-processing-ms": "5"})
-        assert used(client, name) == {"day": 50, "minute": minute}
+def test_only_the_minute_keeps_the_charge_on_arrival(client: ratequeue.Client, make: Make) -> None:
+    name = make(**MIRROR)
+    ask(client, name, headers={"openai-processing-ms": "5"})
+    assert used(client, name) == {"day": 50, "minute": 2000}

@@ -1,13 +1,15 @@
-"""The client against older and newer servers, simulated by a gateway in front of a real node."""
+"""The client during a rolling upgrade, and behind a gateway that simulates a newer server or rejects some requests."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any, Callable, Optional
 
 import pytest
+from cluster import Cluster
 from gateway import Gateway, Reply, Seen, gateway, problem
 from waiting import eventually
 
@@ -70,7 +72,7 @@ def test_an_unknown_error_code_is_classified_by_status(status: int, kind: type) 
         assert error.retry_after == 1.5
 
 
-def test_errors_of_the_first_release_are_still_caught(client: ratequeue.Client, make: Make) -> None:
+def test_not_found_and_conflict_are_configuration_errors(client: ratequeue.Client, make: Make) -> None:
     with pytest.raises(ratequeue.ConfigurationError) as missing:
         client.resources.get("no-such-resource")
     with pytest.raises(ratequeue.ConfigurationError) as conflict:
@@ -107,21 +109,18 @@ def test_a_missing_batch_route_is_tried_once(
     assert client.stats(name)["held"] == 0
 
 
-def rejecting_feedback(rejection: Reply) -> Callable[[Seen], Optional[Reply]]:
-    def intercept(seen: Seen) -> Optional[Reply]:
-        known = {"extend": {"ttl_ms"}, "release": {"used"}, "release:batch": {"id", "used"}}.get(seen.action)
-        items = seen.body.get("items", [seen.body])
-        return rejection if known is not None and any(item.keys() - known for item in items) else None
-
-    return intercept
+def reject_feedback(seen: Seen) -> Optional[Reply]:
+    known = {"extend": {"ttl_ms"}, "release": {"used"}, "release:batch": {"id", "used"}}.get(seen.action)
+    items = seen.body.get("items", [seen.body])
+    is_rejected = known is not None and any(item.keys() - known for item in items)
+    return problem(400, "invalid-request") if is_rejected else None
 
 
-@pytest.mark.parametrize("rejection", [problem(400, "invalid-request"), problem(503, "feature-not-enabled")])
-def test_a_server_without_feedback_still_gets_the_release_and_usage(
-    proxy: Gateway, client: ratequeue.Client, make: Make, rejection: Reply, caplog: pytest.LogCaptureFixture
+def test_rejected_feedback_does_not_lose_the_release_or_the_usage(
+    proxy: Gateway, client: ratequeue.Client, make: Make, caplog: pytest.LogCaptureFixture
 ) -> None:
     name = make(limits=LIMITS)
-    proxy.intercept = rejecting_feedback(rejection)
+    proxy.intercept = reject_feedback
     with ratequeue.Client(proxy.url) as own:
         with own.acquire(name, 100) as lease:
             lease.feedback(outcome="throttled", retry_after=30, observed={"tpm": 0})
@@ -141,6 +140,32 @@ def test_a_server_without_feedback_still_gets_the_release_and_usage(
     assert (stats["held"], stats["limits"]["tpm"]["used"]) == (0, 40 + 300 + 1 + 100)
     warned = [message for message in caplog.messages if "rejected the feedback" in message]
     assert 0 < len(warned) == len(set(warned))
+
+
+def test_a_release_keeps_its_usage_while_a_feature_is_not_enabled(
+    proxy: Gateway, client: ratequeue.Client, make: Make
+) -> None:
+    name, rejections = make(limits=LIMITS), [problem(503, "feature-not-enabled")]
+    proxy.intercept = lambda seen: rejections.pop() if seen.action == "release" and rejections else None
+    with ratequeue.Client(proxy.url) as own, own.acquire(name, 100) as lease:
+        lease.report(40)
+    assert proxy.bodies("release") == [{"used": 40}] * 2
+    assert client.stats(name)["limits"]["tpm"]["used"] == 40
+
+
+def test_a_cluster_at_the_previous_feature_level_rejects_only_the_new_features(tmp_path: Path) -> None:
+    with Cluster(tmp_path, {"eu": 1}) as cluster:
+        cluster.environment["RATEQUEUE_FEATURE_LEVEL_MAX"] = "9"
+        cluster.start()
+        with ratequeue.Client(cluster.url) as client:
+            view = client.resources.put("model", ratequeue.presets.openai(rpm=600, tpm=100_000))
+            assert (view["feedback"]["adaptive"], view["limits"]["tpm"]["burst"]) == (True, 100_000)
+            with client.acquire("model", 100) as lease:
+                lease.report(40)
+            assert [row["used"] for row in client.daily_usage()] == [40]
+        with ratequeue.Client(cluster.url, retry_timeout=1) as client, pytest.raises(ratequeue.Unavailable) as raised:
+            client.templates.put("plan", ratequeue.presets.openai())
+    assert (raised.value.code, raised.value.no_effect) == ("feature-not-enabled", True)
 
 
 def test_the_local_fallback_ignores_an_unknown_kind_of_limit(

@@ -13,7 +13,7 @@ import pytest
 from langchain_core.messages import AIMessage
 
 import ratequeue
-from ratequeue import _definitions, _usage
+from ratequeue import _usage
 from ratequeue._core.feedback import Feedback
 from ratequeue._core.resource import OPEN_QUOTA
 from ratequeue._providers import caps, maximum, profiles, response
@@ -183,15 +183,6 @@ def test_presets(case: Any) -> None:
         for name, limit in resource["limits"].items():
             assert limit.pop("preset_burst", None) == (limit["burst"] if name.endswith("pm") else None)
         assert resource == case["resource"]
-
-
-@pytest.mark.parametrize("case", PRESET_CASES["fallback_cases"])
-def test_preset_fallback(case: Any) -> None:
-    if case["fallback"] == "needs_upgrade":
-        with pytest.raises(ratequeue.ConfigurationError, match="without numbers"):
-            _definitions.fallback(case["resource"])
-    else:
-        assert _definitions.fallback(case["resource"]) == case["fallback"]
 
 
 def test_the_open_quota_is_the_shared_one() -> None:

@@ -12,7 +12,6 @@ from collections.abc import Mapping
 from typing import Any, Optional
 
 from . import _usage
-from ._core.feedback import LONG_WRITE
 from ._core.log import warn_once
 from ._core.wire import DIMENSIONS_MAX, LOAD_MAX, Load, total
 from ._providers.profiles import contains, count, data, select, tokens
@@ -20,6 +19,7 @@ from ._providers.profiles import contains, count, data, select, tokens
 Billed = Mapping[str, int]
 NOTHING: Billed = {"input": 0}
 USAGE_HINT = 'An OpenAI chat stream needs stream_options={"include_usage": True}'
+_LONG_WRITE = "cache_write_1h"
 _CACHE = ("cache_read", "cache_write")
 
 
@@ -80,11 +80,11 @@ class Bill:
         # A resource has prices for the parts of its loads, so another kind of load may come without a price for input.
         if "input" not in self._counts or isinstance(load, int) or (load and not has_input(load)):
             return None
-        replaced = (*_usage.TOKEN_DIMENSIONS, *_CACHE, LONG_WRITE)
+        replaced = (*_usage.TOKEN_DIMENSIONS, *_CACHE, _LONG_WRITE)
         others = {name: units for name, units in load.items() if name not in replaced}
         parts = {**others, **self._counts, "output": self._counts.get("output", 0) + text}
-        parts[LONG_WRITE] = min(parts.get(LONG_WRITE, 0), parts.get("cache_write", 0))
-        parts["cache_write"] = parts.get("cache_write", 0) - parts[LONG_WRITE]
+        parts[_LONG_WRITE] = min(parts.get(_LONG_WRITE, 0), parts.get("cache_write", 0))
+        parts["cache_write"] = parts.get("cache_write", 0) - parts[_LONG_WRITE]
         billed = {name: units for name, units in parts.items() if units or name == "input"}
         return billed if len(billed) <= DIMENSIONS_MAX and total(billed) <= LOAD_MAX else None
 
@@ -129,7 +129,7 @@ def _unpriced_part(*roots: Any) -> Optional[str]:
 def _split(usage: Any, generates: bool) -> dict[str, int]:
     """Returns the known counts of a usage object."""
     rules, shapes = data()["billing"], data()["usage"]
-    paths = {**{name: rules[name] for name in ("input", *_CACHE, LONG_WRITE)}, "output": shapes["output"]}
+    paths = {**{name: rules[name] for name in ("input", *_CACHE, _LONG_WRITE)}, "output": shapes["output"]}
     counts = {name: units for name in paths if (units := _usage.with_parts(usage, paths[name])) is not None}
     reported_total = _usage.first_sum(usage, shapes["total"])
     if not generates and reported_total is not None and not {"input", "output"} & set(counts):

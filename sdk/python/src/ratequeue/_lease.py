@@ -268,7 +268,7 @@ class LeaseState(Generic[E]):
             self._in_flight = None
 
     def set_billed(self, billed: Optional[Billed], estimated: bool = False) -> None:
-        """Replaces the bill of the release. A lease without a spend has none, so an older server never sees the field."""
+        """Replaces the bill of the release. A lease without a spend has none."""
         if self.grant.view.spend is not None and not (self.released or self.inherited):
             with self._lock:
                 self._deferred = replace(self._deferred, billed=billed, estimated=estimated)
@@ -351,7 +351,7 @@ class BaseLease(Generic[E]):
         """The quota that remained after the grant. Reading it sends no request. Empty when :attr:`degraded`.
 
         The keys are the resource's limits, ``lane:LIMIT`` for the lane's ceilings, and ``budget:NAME:LIMIT`` for enforced
-        budgets. A server before 0.6.0 omits budgets, and reports nothing for a batched acquire.
+        budgets.
         """
         return parse(self._state.grant.view.ratelimit)
 

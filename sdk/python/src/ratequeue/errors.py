@@ -57,7 +57,7 @@ class _Blocked(RateQueueError):
 
     @property
     def limits(self) -> Mapping[str, LimitStatus]:
-        """The remaining quota, as in :attr:`Lease.limits`. For a pool, it has only budgets. Empty before RateQueue 0.6.0."""
+        """The remaining quota, as in :attr:`Lease.limits`. For a pool, it has only budgets."""
         return parse(self._ratelimit)
 
 

@@ -4,7 +4,7 @@
 
 Each argument becomes the limit of the same name: ``rpm`` and ``rpd`` are requests per minute and day, ``tpm`` and ``tpd``
 tokens, ``itpm`` and ``otpm`` input and output tokens per minute. A number is a ceiling, below which the resource follows the
-provider. Without any, the resource has all the limits and finds their quotas, which needs RateQueue 0.3.0:
+provider. Without any, the resource has all the limits and finds their quotas:
 
     client.templates.put("openai", ratequeue.presets.openai(), match="openai/*")
 """
@@ -12,11 +12,11 @@ provider. Without any, the resource has all the limits and finds their quotas, w
 from __future__ import annotations
 
 import copy
-from typing import Optional, cast
+from collections.abc import Mapping
+from typing import Any, Optional, cast
 
 from ._core.resource import OPEN_QUOTA, ResourceSettings
 from ._core.wire import LOAD_MAX, is_integer
-from ._definitions import expand_limit
 from ._providers.profiles import data
 from .errors import ConfigurationError
 
@@ -66,7 +66,15 @@ def _expand(name: str, **quotas: Optional[int]) -> ResourceSettings:
     for limit, quota in (given or dict.fromkeys(preset["limits"], OPEN_QUOTA)).items():
         if not is_integer(quota, 1, LOAD_MAX):
             raise ConfigurationError(f"{limit} is {quota!r}: expected an integer from 1 to 2**53")
-        limits[limit] = expand_limit(preset["limits"][limit], int(quota))
-        if limits[limit].get("window_ms") == _MINUTE_MS:
-            limits[limit]["preset_burst"] = limits[limit]["burst"]
+        limits[limit] = _limit(preset["limits"][limit], int(quota))
     return cast(ResourceSettings, {"limits": limits, **preset["settings"]})
+
+
+def _limit(entry: Mapping[str, Any], quota: int) -> dict[str, Any]:
+    """Returns a limit of a preset with its quota."""
+    limit = {**entry, "quota": quota}
+    if "burst_ms" in limit:
+        limit["burst"] = max(1, quota * limit.pop("burst_ms") // limit["window_ms"])
+    if limit.get("window_ms") == _MINUTE_MS:
+        limit["preset_burst"] = limit["burst"]
+    return limit

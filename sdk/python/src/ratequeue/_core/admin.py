@@ -12,7 +12,7 @@ from ..errors import ConfigurationError
 from .durations import Duration
 from .names import Id
 from .resource import Amount
-from .wire import FEATURE_NOT_ENABLED, Request, check_amount, check_lane, check_name, milliseconds, new_key
+from .wire import Request, check_amount, check_lane, check_name, milliseconds, new_key
 
 PAGE_SIZE = 1000
 
@@ -63,7 +63,6 @@ class Collection:
             None if body is None else json.dumps(body).encode(),
             {"idempotency-key": new_key(), **conditions},
             subject=self._subject(name),
-            final_codes=(FEATURE_NOT_ENABLED,) if method == "POST" else (),
         )
 
     def _subject(self, name: str) -> Optional[str]:
@@ -143,7 +142,7 @@ def _usage(limit: str, amount: Amount) -> Amount:
 
 
 def _flag_query(flags: Mapping[str, bool]) -> str:
-    """Returns the query of the flags that are set. An older server rejects a flag that it does not know."""
+    """Returns the query of the flags that are set."""
     for flag, value in flags.items():
         # The text "false" would otherwise discard usage.
         if value not in (True, False, None):

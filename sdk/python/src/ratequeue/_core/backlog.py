@@ -25,7 +25,7 @@ BUDGET = 2 * ATTEMPT_TIMEOUT
 SLEEP_MAX = 60.0
 """Longest sleep of a member, in case an interrupt prevented its predecessor from waking it."""
 DISABLED_FOR = 600.0
-"""Seconds before a batch route that was rejected is tried again, in case the node was upgraded."""
+"""Seconds before a batch route that was rejected is tried again, in case the gateway allows it by then."""
 
 SendFlow = Callable[[Request, float, float], Flow[Response]]
 """Sends a request with a retry budget and a deadline."""

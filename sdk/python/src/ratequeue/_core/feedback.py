@@ -15,7 +15,6 @@ _BY_SEVERITY: tuple[Outcome, ...] = ("ok", "failed", "throttled")
 Ending = Literal["eof", "closed", "broken", "unsent", "unused"]
 """The end of an HTTP request: its body was read, the application stopped, the transport failed, the transport failed before it
 sent anything, or the request was abandoned before that."""
-LONG_WRITE = "cache_write_1h"
 
 
 class _Remaining(TypedDict):
@@ -24,7 +23,7 @@ class _Remaining(TypedDict):
 
 
 class Observation(_Remaining, total=False):
-    """A provider's report about one of its quotas. Servers older than 0.3.0 get only ``remaining``."""
+    """A provider's report about one of its quotas."""
 
     limit: int
     """The provider's own quota, for the same window as the limit. An adaptive resource follows it."""
@@ -54,7 +53,7 @@ class Feedback:
     estimated: bool = False
     """Only for a release: the usage is a guess, or prices cannot express it."""
     unused: bool = False
-    """Only for a release: the work never started. The other fields are then only for servers older than 0.4.0."""
+    """Only for a release: the work never started. The usage and the outcome are then not sent."""
     extended: bool = False
     """With ``unused``: this client may have extended the lease."""
 
@@ -67,7 +66,7 @@ class Feedback:
         )
 
     def fields(self) -> dict[str, Any]:
-        """Returns the fields of the request body. Defaults are omitted, because older servers reject unknown fields."""
+        """Returns the fields of the request body. Defaults are omitted."""
         if self is NO_FEEDBACK or not self:
             return {}
         if self.unused:
@@ -80,8 +79,7 @@ class Feedback:
             "billed": self.billed,
             "counted": self.counted,
             "counted_window_ms": self.counted_window_ms,
-            # An older server rejects this field, whereas it would ignore a bill that it cannot price.
-            "estimated": self.estimated if self.estimated or LONG_WRITE in (self.billed or ()) else None,
+            "estimated": self.estimated or None,
         }
         return {name: value for name, value in fields.items() if value is not None}
 
@@ -109,21 +107,10 @@ class Feedback:
             extended=newer.extended,
         )
 
-    def unmarked(self) -> Feedback:
-        """Drops ``unused``, ``estimated`` and the one-hour cache writes, which a server older than 0.4.0 does not know."""
-        billed = dict(self.billed or {})
-        if LONG_WRITE in billed:
-            billed["cache_write"] = billed.get("cache_write", 0) + billed.pop(LONG_WRITE)
-        return replace(self, billed=billed or None, estimated=False, unused=False)
-
-    def only_remaining(self) -> Feedback:
-        """Drops the fields of ``observed`` that a server older than 0.3.0 rejects."""
-        return replace(self, observed={name: {"remaining": seen["remaining"]} for name, seen in self.observed.items()})
-
     def reduced(self) -> Feedback:
         """Drops the part that a server most likely rejected: ``observed``, then the outcome, the usage and the bill."""
         if self.unused:
-            return self.unmarked()
+            return Feedback()
         if self.observed:
             return replace(self, observed={})
         if self.outcome != "ok":

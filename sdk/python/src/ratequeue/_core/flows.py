@@ -56,10 +56,6 @@ OVERLOAD_FOR = 30.0
 SILENT_AFTER = 14.0
 """Seconds without a poll after which a queue position has probably ended for that reason. The server's limit is 15."""
 REQUEUES_MAX = 3
-OLDER_SERVER_FOR = 600.0
-"""Seconds for which ``observed`` has only ``remaining``, after a server has rejected its other fields."""
-UNMARKED_FOR = 30.0
-"""Seconds for which releases lack ``unused`` and ``estimated``, after a server has rejected them."""
 
 T = TypeVar("T")
 
@@ -150,7 +146,6 @@ class Core:
         self._stats = LimitsCache(clock)
         """The stats of resources with open quotas, whose pace ``local()`` needs."""
         self._learned: LruMap[Any] = LruMap(RESOURCES_MAX)
-        self._older_server_until = self._unmarked_until = float("-inf")
         self.batch_disabled_until: dict[tuple[str, str], float] = {}
         """Batch routes that were found to be unsupported, by node URL and path."""
         self._down_until: LruMap[float] = LruMap(RESOURCES_MAX)
@@ -843,7 +838,6 @@ class Core:
     def report(self, lease: LeaseView, feedback: Feedback) -> Flow[bool]:
         """Sends feedback about a held lease. Returns False if it was not applied and should go with the release."""
         budget = min(self.settings.retry_timeout, RELEASE_FOR)
-        feedback = self._accepted(feedback)
         while feedback:
             try:
                 yield from self.send(wire.report(lease.id, feedback.fields()), budget)
@@ -853,7 +847,6 @@ class Core:
                     log.debug("feedback for lease %s is left to its release: %s", lease.id, error)
                     return False
                 feedback = self._reduce(lease, feedback, error)
-        # An older server accepts usage only with a release.
         return False
 
     def release(self, lease: LeaseView, feedback: Feedback, valid_until: float, lost: bool = False) -> Flow[bool]:
@@ -900,8 +893,6 @@ class Core:
 
     def _release_many(self, left: list[Release], seconds: float, quiet: bool) -> Flow[None]:
         """Sends releases, and removes each from the list once a node has responded to it."""
-        if self.clock() < max(self._older_server_until, self._unmarked_until):
-            left[:] = [Release(release.lease, self._accepted(release.feedback)) for release in left]
         if len(left) > 1:
             left[:] = yield from self._release_batch(left, seconds)
         while left:
@@ -936,7 +927,6 @@ class Core:
         """Releases a lease, dropping any feedback that the server rejects. Raises :class:`Unavailable` after ``seconds``."""
         until = self.clock() + seconds
         level = logging.DEBUG if quiet else logging.WARNING
-        feedback = self._accepted(feedback)
         while True:
             try:
                 response = yield from self.send(wire.release(lease.id, feedback.fields()), seconds, until)
@@ -978,24 +968,8 @@ class Core:
                 OUTBOX.retry_until(self, Release(lease, feedback), valid_until)
             log.log(logging.DEBUG if lost else logging.WARNING, _NOT_RELEASED, lease.id, error)
 
-    def _accepted(self, feedback: Feedback) -> Feedback:
-        """Returns feedback without the fields that the server is known to reject."""
-        feedback = feedback.unmarked() if self.clock() < self._unmarked_until else feedback
-        return feedback.only_remaining() if self.clock() < self._older_server_until else feedback
-
     def _reduce(self, lease: LeaseView, feedback: Feedback, error: RateQueueError) -> Feedback:
         """Returns rejected feedback without its most likely cause, and logs what was dropped."""
-        if wire.rejects_field(error, "limit", "reset_ms") and (rest := feedback.only_remaining()) != feedback:
-            self._older_server_until = self.clock() + OLDER_SERVER_FOR
-            log.debug("the server is older than 0.3.0, so observed has only remaining: %s", error)
-            return rest
-        if wire.rejects_field(error, "unused", "extended", "estimated") and (rest := feedback.unmarked()) != feedback:
-            self._unmarked_until = self.clock() + UNMARKED_FOR
-            log.debug("the server is older than 0.4.0, so releases are not marked: %s", error)
-            return rest
-        if feedback.counted_window_ms is not None and wire.rejects_field(error, "counted_window_ms"):
-            log.debug("the server is older than 0.4.0, so all limits follow the real usage: %s", error)
-            return replace(feedback, counted=None, counted_window_ms=None)
         rest = feedback.reduced()
         dropped = " and ".join(name for name in feedback.fields() if name not in rest.fields())
         if feedback.observed:
@@ -1024,6 +998,4 @@ def _degraded(request: AcquireRequest, resource: str, waited: float, free: Optio
 
 def _rejects_feedback(error: RateQueueError) -> bool:
     """Returns True if the request might succeed with less feedback."""
-    if isinstance(error, (LeaseLost, AuthError)):
-        return False
-    return not isinstance(error, Unavailable) or error.code == wire.FEATURE_NOT_ENABLED
+    return not isinstance(error, (LeaseLost, AuthError, Unavailable))

@@ -24,8 +24,7 @@ def name_part(value: Id) -> str:
         ratequeue.acquire(f"user:{ratequeue.name_part(user_id)}")    # "auth0|123" becomes "auth0%7C123"
 
     An integer or a UUID becomes its usual text. Characters other than ``A-Z a-z 0-9 . _ : @ / + = ~ - [ ]``, including ``%``,
-    are percent-encoded as UTF-8, so different texts stay different. A name with ``%`` needs feature level 5. ``lane=`` takes
-    the id itself, and encodes it.
+    are percent-encoded as UTF-8, so different texts stay different. ``lane=`` takes the id itself, and encodes it.
 
     Raises :class:`ConfigurationError` for empty text, invalid Unicode, or another type.
     """

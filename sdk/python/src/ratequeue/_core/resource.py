@@ -73,7 +73,7 @@ class QueueSettings(TypedDict, total=False):
     With 0, disconnected waiters are skipped.
     """
     fail_fast: bool
-    """Rejects an acquire at once if it cannot be granted within its wait (default False). Needs RateQueue 0.3.0."""
+    """Rejects an acquire at once if it cannot be granted within its wait (default False)."""
 
 
 class LeaseSettings(TypedDict, total=False):
@@ -93,7 +93,7 @@ class FeedbackSettings(TypedDict, total=False):
     headroom_percent: int
     """Share of a limit's quota that is kept free below an observed ``remaining``: 0 (default) to 50."""
     adaptive: bool
-    """Lowers each rate limit's pace to what the provider reports or accepts (default False). Needs RateQueue 0.3.0."""
+    """Lowers each rate limit's pace to what the provider reports or accepts (default False)."""
 
 
 class LaneSettings(TypedDict, total=False):
@@ -126,9 +126,7 @@ class InheritingSettings(TypedDict, total=False):
     feedback: FeedbackSettings
     lanes: Mapping[str, LaneSettings]
     budgets: Sequence[str]
-    """The resources that each grant also charges, such as ``"tenant:{lane}"`` or ``"user:{metadata.user}"``. This and the
-    following settings need RateQueue 0.3.0.
-    """
+    """The resources that each grant also charges, such as ``"tenant:{lane}"`` or ``"user:{metadata.user}"``."""
     shadow_budgets: Sequence[str]
     """Budgets that are charged, but reject nothing. Both lists together have at most 4 entries."""
     prices: Mapping[str, Amount]

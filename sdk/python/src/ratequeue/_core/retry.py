@@ -146,7 +146,7 @@ def send(
             if reply.status < 300:
                 return reply
             failure = reported = responses.error(reply)
-            if not isinstance(failure, Unavailable) or failure.code in request.final_codes:
+            if not isinstance(failure, Unavailable):
                 failure._outcome_unknown = not no_effect
                 raise failure
             if request.hold and responses.from_gateway(failure):

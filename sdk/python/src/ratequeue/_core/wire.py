@@ -89,8 +89,6 @@ class Request:
     """The routing key, such as that of :func:`resource_subject` or :func:`lease_subject`."""
     item: Optional[BatchItem] = None
     """The batch form, if the request can be batched."""
-    final_codes: tuple[str, ...] = ()
-    """Error codes that are normally retried, but that end this request at once."""
     fails_fast: bool = False
     """The request fails unsent if it has waited a whole timeout for a connection to an overloaded node."""
     is_acquire: bool = False
@@ -251,7 +249,6 @@ def acquire_request(
     if not is_integer(priority, 0, 9):
         raise ConfigurationError(f"priority is {priority!r}: expected an integer from 0 (first) to 9 (last)")
     fields: dict[str, Any] = {"load": check_load("load", load), "wait_ms": wait_ms, "priority": int(priority)}
-    # Older servers reject the field, so the default is left out.
     if lane is not None and (lane_name := check_lane(lane)) != DEFAULT_LANE:
         fields["lane"] = lane_name
     if ttl is not None:
@@ -411,7 +408,6 @@ def release(lease_id: str, body: Mapping[str, Any]) -> Request:
         f"{{{_members(body)}}}".encode(),
         subject=lease_subject(lease_id),
         item=BatchItem(RELEASE_BATCH, lambda: release_item(lease_id, body)),
-        final_codes=(FEATURE_NOT_ENABLED,) if body else (),
     )
 
 
@@ -431,7 +427,7 @@ def extend(lease_id: str, ttl_ms: Optional[int]) -> Request:
 def report(lease_id: str, body: Mapping[str, Any]) -> Request:
     """Builds an extend that carries only feedback, and therefore leaves the deadline unchanged."""
     path, subject = f"/v1/leases/{lease_id}/extend", lease_subject(lease_id)
-    return Request("POST", path, json.dumps(body).encode(), subject=subject, final_codes=(FEATURE_NOT_ENABLED,))
+    return Request("POST", path, json.dumps(body).encode(), subject=subject)
 
 
 def not_a_node(response: Response) -> RateQueueError:
@@ -439,8 +435,3 @@ def not_a_node(response: Response) -> RateQueueError:
         f"{response.url} does not respond like a RateQueue node (status {response.status}): check base_url or RATEQUEUE_URL",
         status=response.status,
     )
-
-
-def rejects_field(error: RateQueueError, *fields: str) -> bool:
-    """Returns True if an older server rejected a request because it does not know one of the fields."""
-    return error.status in (400, 422) and any(f"unknown field `{field}`" in str(error) for field in fields)

@@ -179,5 +179,5 @@ def split(reply: Reply, count: int) -> Optional[list[Reply]]:
 
 
 def _route_is_missing(response: Response) -> bool:
-    """Returns True for the response of an older node, or of a gateway that allows only certain paths."""
+    """Returns True for the response of a gateway that allows only certain paths."""
     return response.status in (404, 405, 501) or (response.status != 401 and not responses.is_problem(response))

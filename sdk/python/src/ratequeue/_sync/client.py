@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from datetime import date
 from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, Union
 
-from .. import _definitions, _limited, _twins
+from .. import _limited, _twins
 from .._acquire import reraise, return_none
 from .._core import admin, responses
 from .._core.admin import Resource
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 class Resources:
     """Manages resources. Definitions and results have the JSON shape of the HTTP API.
 
-    :meth:`put`, :meth:`patch` and :meth:`delete` take these arguments, which need RateQueue 0.8.0:
+    :meth:`put`, :meth:`patch` and :meth:`delete` take these arguments:
 
     ``dry_run``: returns the result or raises the error of the change, without making it.
     ``discard_usage``: allows a change that drops spend, the usage of a window of a day or more, or an instance's pause.
@@ -64,12 +64,9 @@ class Resources:
 
         ``if_version`` requires that version, and ``create_only`` requires that the resource does not exist. Raises
         :class:`Conflict` if the condition fails or the resource is in another region, and :class:`ConfigurationError`.
-        A cluster older than 0.3.0 gets a preset in its 0.2.0 form, with a warning.
         """
         flags = {"replace": replace, "dry_run": dry_run, "discard_usage": discard_usage}
-        return self._changed(
-            self._client._put(admin.RESOURCES, name, resource, if_version, create_only, flags), dry_run
-        )
+        return self._change(admin.RESOURCES.put(name, resource, if_version, create_only, flags), dry_run)
 
     def get(self, name: str) -> Resource:
         """Returns the effective definition of a resource. Raises :class:`NotFound`.
@@ -94,7 +91,7 @@ class Resources:
         :meth:`put`.
         """
         flags = {"dry_run": dry_run, "discard_usage": discard_usage}
-        return self._changed(self._client._patch(admin.RESOURCES, name, changes, if_version, flags), dry_run)
+        return self._change(admin.RESOURCES.patch(name, changes, if_version, flags), dry_run)
 
     def delete(self, name: str, *, dry_run: bool = False, discard_usage: bool = False) -> None:
         """Deletes a resource and its leases, and fails its waiters. An override returns to its template instead.
@@ -119,7 +116,7 @@ class Resources:
     def usage(self, name: str, *, lane: Optional[Id] = None) -> dict[str, Any]:
         """Returns the usage of each of the ``limits``. With a lane, ``["lane"]`` has that of its ``max`` and ``reserve``.
 
-        Also works for a lane or an instance that is not in use. Needs RateQueue 0.3.0. Raises :class:`NotFound`.
+        Also works for a lane or an instance that is not in use. Raises :class:`NotFound`.
         """
         return self._client._read(admin.usage(name, lane))
 
@@ -137,7 +134,8 @@ class Resources:
         """
         return self._client._pages(functools.partial(admin.RESOURCES.page, prefix=prefix, template=template))
 
-    def _changed(self, response: Response, dry_run: bool) -> Resource:
+    def _change(self, request: Request, dry_run: bool) -> Resource:
+        response = self._client._send(request)
         # The local fallback and wrapped clients act on the cached definition.
         return responses.view(response) if dry_run else self._client._cached(response)
 
@@ -173,7 +171,7 @@ class Templates:
         """
         body = template if match is None else {**template, "match": match}
         flags = {"replace": replace, "dry_run": dry_run, "discard_usage": discard_usage}
-        return responses.view(self._client._put(admin.TEMPLATES, name, body, if_version, create_only, flags))
+        return self._view(admin.TEMPLATES.put(name, body, if_version, create_only, flags))
 
     def get(self, name: str) -> Resource:
         """Returns a template, with the number of its ``instances`` and of the members of its plan. Raises :class:`NotFound`."""
@@ -190,7 +188,7 @@ class Templates:
     ) -> Resource:
         """Applies a JSON merge patch, and returns the template. Raises :class:`NotFound` and the errors of :meth:`put`."""
         flags = {"dry_run": dry_run, "discard_usage": discard_usage}
-        return responses.view(self._client._patch(admin.TEMPLATES, name, changes, if_version, flags))
+        return self._view(admin.TEMPLATES.patch(name, changes, if_version, flags))
 
     def delete(self, name: str, *, force: bool = False, dry_run: bool = False, discard_usage: bool = False) -> None:
         """Deletes a template and its instances, unless an enclosing template takes them over.
@@ -425,31 +423,6 @@ class Client:
     def _resource(self, name: str, fresh: bool = False) -> Optional[Mapping[str, Any]]:
         runner = self._runners.current()
         return runner.run(self._core.resource(name, fresh))
-
-    def _put(
-        self,
-        kind: admin.Collection,
-        name: str,
-        body: Mapping[str, Any],
-        if_version: Optional[int],
-        create_only: bool,
-        flags: Mapping[str, bool],
-    ) -> Response:
-        build = functools.partial(kind.put, name, if_version=if_version, create_only=create_only, flags=flags)
-        runner = self._runners.current()
-        return runner.run(_definitions.put(self._core, kind, name, body, build))
-
-    def _patch(
-        self,
-        kind: admin.Collection,
-        name: str,
-        changes: Mapping[str, Any],
-        if_version: Optional[int],
-        flags: Mapping[str, bool],
-    ) -> Response:
-        build = functools.partial(kind.patch, name, if_version=if_version, flags=flags)
-        runner = self._runners.current()
-        return runner.run(_definitions.patch(self._core, changes, build))
 
     def _read(self, request: Request) -> dict[str, Any]:
         return self._cached(self._send(request))
