@@ -102,7 +102,7 @@ def test_a_heartbeat_outlives_the_ttl(ratequeue_node: Node, make: Make) -> None:
 
 def test_a_lost_lease_says_so(own_node: Node) -> None:
     async def run() -> None:
-        async with rq.AsyncClient(own_node.url, patience=1.5) as client:
+        async with rq.AsyncClient(own_node.url, retry_timeout=1.5) as client:
             await client.resources.put("r", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
             async with client.acquire("r", ttl=1) as lease:
                 own_node.kill()

@@ -141,7 +141,7 @@ def test_trust_ends_before_the_server_gives_the_lease_to_others(client: ratequeu
 
 
 def test_a_lost_lease_says_so(own_node: Node) -> None:
-    with ratequeue.Client(own_node.url, patience=1.5) as client:
+    with ratequeue.Client(own_node.url, retry_timeout=1.5) as client:
         client.resources.put("r", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
         with client.acquire("r", ttl=1) as lease:
             own_node.kill()
@@ -312,7 +312,7 @@ def test_the_key_makes_a_repetition_the_same_lease(client: ratequeue.Client, mak
 
 def test_without_a_node(own_node: Node) -> None:
     part = ratequeue.local(0.5)
-    with ratequeue.Client(own_node.url, patience=1.5) as client:
+    with ratequeue.Client(own_node.url, retry_timeout=1.5) as client:
         client.resources.put("r", {"limits": {"slots": {"kind": "concurrency", "quota": 4}}})
         with client.acquire("r", on_unavailable=part) as lease:
             assert not lease.degraded
@@ -358,10 +358,10 @@ def test_a_proxy_is_used_when_it_is_given(ratequeue_node: Node, make: Make, monk
     name = make()
     monkeypatch.setenv("HTTP_PROXY", nowhere(0))
     monkeypatch.setenv("ALL_PROXY", nowhere(0))
-    with ratequeue.Client(ratequeue_node.url, patience=1) as client, client.acquire(name):
+    with ratequeue.Client(ratequeue_node.url, retry_timeout=1) as client, client.acquire(name):
         pass
     with (
-        ratequeue.Client(ratequeue_node.url, patience=1, proxy=nowhere(0)) as client,
+        ratequeue.Client(ratequeue_node.url, retry_timeout=1, proxy=nowhere(0)) as client,
         pytest.raises(ratequeue.Unavailable),
         client.acquire(name),
     ):

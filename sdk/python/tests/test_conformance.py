@@ -213,7 +213,7 @@ def settings(scenario: dict[str, Any], fake: Fake) -> dict[str, Any]:
     given = scenario.get("client", {})
     return {
         "base_url": list(fake.urls.values()),
-        "patience": given.get("patience_ms", 10_000) / 1000,
+        "retry_timeout": given.get("patience_ms", 10_000) / 1000,
         "on_unavailable": given.get("on_unavailable", "deny"),
         "api_key": given.get("api_key"),
     }

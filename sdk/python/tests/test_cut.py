@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.timed, pytest.mark.xdist_group("waiting")]
 
 Make = Callable[..., str]
 # Far less than the wait: what a call that was cut took must not count as time in which no node decides.
-OPTIONS: list[dict[str, Any]] = [{"patience": 1.0}, {"on_unavailable": "allow"}]
+OPTIONS: list[dict[str, Any]] = [{"retry_timeout": 1.0}, {"on_unavailable": "allow"}]
 
 
 def wait_in_thread(url: str, name: str, timeout: float, **options: Any) -> tuple[threading.Thread, list[Any]]:
@@ -92,7 +92,7 @@ def test_the_wait_ends_in_time(client: ratequeue.Client, make: Make, ratequeue_n
 def test_the_same_with_asyncio(client: ratequeue.Client, make: Make, ratequeue_node: Node) -> None:
     async def play(url: str) -> None:
         name = make()
-        async with AsyncClient(url, patience=1) as own:
+        async with AsyncClient(url, retry_timeout=1) as own:
 
             async def wait() -> str:
                 async with own.acquire(name, timeout=6):

@@ -199,9 +199,9 @@ def test_settings() -> None:
     for key in ("a b", "", "ä", "a\nb", 5):
         with pytest.raises(ratequeue.ConfigurationError, match="api_key"):
             ratequeue.Client("http://a", api_key=key)  # type: ignore[arg-type]
-    for patience in (0, True, "5", float("nan")):
-        with pytest.raises(ratequeue.ConfigurationError, match="patience"):
-            ratequeue.Client("http://a", patience=patience)  # type: ignore[arg-type]
+    for retry_timeout in (0, True, "5", float("nan")):
+        with pytest.raises(ratequeue.ConfigurationError, match="retry_timeout"):
+            ratequeue.Client("http://a", retry_timeout=retry_timeout)  # type: ignore[arg-type]
     with pytest.raises(ratequeue.ConfigurationError, match="proxy"):
         ratequeue.Client("http://a", proxy="nothing")
     own = settings.settings("http://a", " hidden\n", 1, "deny", True, None, "http://me:hidden@b")
@@ -344,7 +344,7 @@ def test_options_are_checked_at_the_decoration(limited: Any) -> None:
         limited("r", laod=3)
     with pytest.raises(ratequeue.ConfigurationError, match="on_unavailable is 'alow'"):
         limited("r", on_unavailable="alow")
-    for option, value in (("timeout", -1), ("priority", 10), ("ttl", 0), ("patience", 0), ("metadata", {"a": 1})):
+    for option, value in (("timeout", -1), ("priority", 10), ("ttl", 0), ("retry_timeout", 0), ("metadata", {"a": 1})):
         with pytest.raises(ratequeue.ConfigurationError, match=option):
             limited("r", **{option: value})
 

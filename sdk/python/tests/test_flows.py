@@ -39,13 +39,13 @@ Play = Callable[[Send], Reply]
 class Played:
     """One node and one clock. Pauses pass at once; a call takes ``takes`` seconds, and one that is late all its time."""
 
-    def __init__(self, play: Play, on_unavailable: OnUnavailable = "deny", patience: float = 20) -> None:
+    def __init__(self, play: Play, on_unavailable: OnUnavailable = "deny", retry_timeout: float = 20) -> None:
         self.now = 1000.0
         self.takes = 0.001
         self.play = play
         self.sent: list[tuple[float, str]] = []
         self.background: list[Any] = []
-        checked = settings.settings("http://a", None, patience, on_unavailable, True, None)
+        checked = settings.settings("http://a", None, retry_timeout, on_unavailable, True, None)
         self.core = Core(checked, lambda: self.now)
 
     def run(self, flow: Flow[Any]) -> Any:
@@ -67,8 +67,8 @@ class Played:
             elif isinstance(effect, Background):
                 self.background.append(effect.make())
 
-    def open(self, resource: str = "r", timeout: Optional[float] = None, patience: Optional[float] = None) -> Any:
-        request = wire.acquire_request(resource, 1, timeout, 5, None, None, None, patience)
+    def open(self, resource: str = "r", timeout: Optional[float] = None, retry_timeout: Optional[float] = None) -> Any:
+        request = wire.acquire_request(resource, 1, timeout, 5, None, None, None, retry_timeout)
         return self.run(self.core.open(request, Attempt(), None))
 
     def know(self, view: dict[str, Any]) -> None:
@@ -125,7 +125,7 @@ def test_what_a_node_said_outlives_the_silence_of_others() -> None:
     said = {"code": "no-quorum", "title": "t", "detail": "It is decided in us, which cannot be reached."}
     replies: list[Any] = [said]
     late = NoResponse("http://a", "timed out", unsent=False, timed_out=True)
-    played = Played(lambda send: answer(send, replies.pop(0)) if replies else late, patience=5)
+    played = Played(lambda send: answer(send, replies.pop(0)) if replies else late, retry_timeout=5)
     began = played.now
     with pytest.raises(ratequeue.Unavailable, match="decided in us, which cannot be reached") as unavailable:
         played.open()
@@ -144,13 +144,13 @@ def test_a_last_try_without_time_for_an_answer_says_nothing() -> None:
         assert unavailable.value.code == "unknown-outcome"
 
 
-def test_patience_of_one_call(caplog: pytest.LogCaptureFixture) -> None:
+def test_retry_timeout_of_one_call(caplog: pytest.LogCaptureFixture) -> None:
     played = Played(lambda send: NoResponse(send.url, "timed out", unsent=False, timed_out=True))
-    for patience in (0.5, 1.0, 4.0):
+    for retry_timeout in (0.5, 1.0, 4.0):
         began = played.now
         with pytest.raises(ratequeue.Unavailable):
-            played.open(patience=patience)
-        assert played.now - began <= patience
+            played.open(retry_timeout=retry_timeout)
+        assert played.now - began <= retry_timeout
 
 
 def test_waiting_here_ends_when_the_nodes_decide_again() -> None:
@@ -209,14 +209,16 @@ def test_a_place_in_the_queue_is_given_up_when_no_node_decides_any_more() -> Non
 
 
 def test_a_first_call_without_an_answer_is_given_up_by_its_key() -> None:
-    for choice, patience, timeout in (
+    for choice, retry_timeout, timeout in (
         ("deny", 20.0, None),
         ("deny", 20.0, 0),
         ("deny", 1.0, 5),
         (ratequeue.local(1), 20.0, None),
         (ratequeue.local(1), 20.0, 0),
     ):
-        played = Played(lambda send: NoResponse(send.url, "timeout", unsent=False, timed_out=True), choice, patience)  # type: ignore[arg-type]
+        played = Played(
+            lambda send: NoResponse(send.url, "timeout", unsent=False, timed_out=True), choice, retry_timeout
+        )  # type: ignore[arg-type]
         with pytest.raises(ratequeue.Unavailable):
             played.open(timeout=timeout)
         played.play = lambda send: answer(send, HELD)
@@ -245,12 +247,12 @@ def test_a_call_without_an_answer_is_given_up_also_by_who_was_limited_here() -> 
 
 
 def test_it_is_tried_until_the_promised_time() -> None:
-    for patience in (0.5, 3.0, 20.0):
-        played = Played(lambda send: answer(send, NO_QUORUM), patience=patience)
+    for retry_timeout in (0.5, 3.0, 20.0):
+        played = Played(lambda send: answer(send, NO_QUORUM), retry_timeout=retry_timeout)
         began = played.now
         with pytest.raises(ratequeue.Unavailable):
             played.open()
-        assert patience - 0.1 < played.now - began <= patience
+        assert retry_timeout - 0.1 < played.now - began <= retry_timeout
 
 
 def test_a_place_outlasts_two_nodes_that_hang() -> None:

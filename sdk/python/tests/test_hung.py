@@ -104,7 +104,7 @@ def test_leaving_a_block_waits_for_a_hung_node_for_seconds_only(own_node: Node) 
 
 
 def test_what_a_hung_node_grants_to_nobody_is_given_back(own_node: Node) -> None:
-    with ratequeue.Client(own_node.url, patience=10) as client, ratequeue.Client(own_node.url) as other:
+    with ratequeue.Client(own_node.url, retry_timeout=10) as client, ratequeue.Client(own_node.url) as other:
         client.resources.put("r", SLOT)
         own_node.suspend()
         with pytest.raises(ratequeue.Unavailable) as unavailable, client.acquire("r", timeout=0, ttl=60):

@@ -266,7 +266,7 @@ def test_a_release_in_the_background_outlives_the_client(own_node: Node) -> None
 
 
 def test_a_lost_lease_is_said_once(own_node: Node, caplog: pytest.LogCaptureFixture) -> None:
-    with ratequeue.Client(own_node.url, patience=1) as client:
+    with ratequeue.Client(own_node.url, retry_timeout=1) as client:
         client.resources.put("r", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
         with client.acquire("r", ttl=1) as lease:
             own_node.suspend()
@@ -353,11 +353,11 @@ def hung_node(own_node: Node) -> Iterator[Node]:
 
 def test_who_does_not_wait_does_not_wait_for_a_dead_node(hung_node: Node) -> None:
     with ratequeue.Client(hung_node.url) as client:
-        for acquire in (client.try_acquire("r"), client.acquire("r", patience=1)):
+        for acquire in (client.try_acquire("r"), client.acquire("r", retry_timeout=1)):
             began = time.monotonic()
             with pytest.raises(ratequeue.Unavailable), acquire:
                 pass
-            # A second, and what a busy machine adds; twenty without patience of its own.
+            # A second, and what a busy machine adds; twenty without a retry timeout of its own.
             assert time.monotonic() - began < 3
 
 
@@ -438,16 +438,19 @@ def test_chunks_without_usage_warn_only_if_the_stream_has_none(
     assert client.stats(name)["limits"]["tpm"]["used"] == 209
 
 
-def test_retry_timeout_is_an_alias_of_patience() -> None:
+def test_the_retry_timeout_of_a_call_overrides_that_of_its_client() -> None:
     nowhere = "http://127.0.0.1:1"
-    with ratequeue.Client(nowhere, patience=600) as patient, ratequeue.Client(nowhere, retry_timeout=0.1) as client:
+    with (
+        ratequeue.Client(nowhere, retry_timeout=600) as patient,
+        ratequeue.Client(nowhere, retry_timeout=0.1) as client,
+    ):
         for fail in (
             client.acquire("r").open,
             patient.acquire("r", retry_timeout=0.1).open,
-            patient.try_acquire("r", patience=600, retry_timeout=0.1).open,
+            patient.try_acquire("r", retry_timeout=0.1).open,
             patient.limited("r", retry_timeout=0.1)(print),
-            ratequeue.acquire("r", base_url=nowhere, patience=600, retry_timeout=0.1).open,
-            lambda: asyncio.run(rq.acquire("r", base_url=nowhere, patience=600, retry_timeout=0.1).open()),
+            ratequeue.acquire("r", base_url=nowhere, retry_timeout=0.1).open,
+            lambda: asyncio.run(rq.acquire("r", base_url=nowhere, retry_timeout=0.1).open()),
         ):
             with pytest.raises(ratequeue.Unavailable, match=rf"^Cannot connect to {nowhere}: Connection refused"):
                 fail()

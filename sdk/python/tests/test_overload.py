@@ -161,7 +161,7 @@ def test_slow_responses_prolong_an_overload_and_prompt_ones_let_it_end() -> None
         timeouts.append(send.timeout)
         return answer(send, HELD)
 
-    played = Played(timed_out, patience=1)
+    played = Played(timed_out, retry_timeout=1)
     for _ in range(overload.LATE_MAX):
         with pytest.raises(ratequeue.Unavailable):
             played.open(timeout=0)

@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("rules")]
 
 ROWS = json.loads((Path(__file__).parents[2] / "conformance" / "rules.json").read_text())
 ID = "g.1"
-PATIENCE = 2.0
+RETRY_TIMEOUT = 2.0
 QUIET = 0.5
 """Seconds in which nothing more may come."""
 DEADLINE = 30.0
@@ -157,7 +157,7 @@ def options(row: dict[str, Any]) -> dict[str, Any]:
 
 
 def play_sync(row: dict[str, Any], fake: Fake) -> dict[str, Any]:
-    with ratequeue.Client(fake.urls, patience=PATIENCE) as client:
+    with ratequeue.Client(fake.urls, retry_timeout=RETRY_TIMEOUT) as client:
         in_background = client._runners.current().in_background
 
         def after_the_call(make: Callable[[], Any]) -> Any:
@@ -182,7 +182,7 @@ def play_sync(row: dict[str, Any], fake: Fake) -> dict[str, Any]:
 
 
 async def play_async(row: dict[str, Any], fake: Fake) -> dict[str, Any]:
-    async with AsyncClient(fake.urls, patience=PATIENCE) as client:
+    async with AsyncClient(fake.urls, retry_timeout=RETRY_TIMEOUT) as client:
         try:
             async with client.acquire("r", **options(row)) as lease:
                 await asyncio.sleep(row.get("hold_ms", 0) / 1000)

@@ -8,7 +8,6 @@ import pytest
 
 import ratequeue
 from ratequeue._core import settings, wire
-from ratequeue.testing import Node
 
 CASES = json.loads((Path(__file__).parents[2] / "conformance" / "settings.json").read_text())
 SLOTS = {"limits": {"slots": {"kind": "concurrency", "quota": 1}}}
@@ -97,12 +96,3 @@ def test_an_oversized_or_empty_file_is_rejected(tmp_path):
     file.write_bytes(b"")
     with pytest.raises(ratequeue.ConfigurationError, match="no PEM certificate"):
         ratequeue.Client("127.0.0.1:1", ca=file)
-
-
-def test_programs_for_the_first_release_still_work(client, make, tmp_path):
-    with pytest.raises(ratequeue.ConfigurationError) as missing:
-        client.resources.get("missing")
-    with pytest.raises(ratequeue.ConfigurationError) as conflict:
-        client.resources.put(make(), SLOTS, create_only=True)
-    assert (missing.type, conflict.type) == (ratequeue.NotFound, ratequeue.Conflict)
-    assert vars(Node(folder=tmp_path)) == vars(Node(tmp_path))

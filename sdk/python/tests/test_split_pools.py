@@ -318,7 +318,7 @@ def test_an_overloaded_node_gets_one_acquire_for_each_call():
         keys.add(send.request.headers["idempotency-key"])
         return NoResponse(send.url, "timed out", unsent=False, timed_out=True)
 
-    played = split_core(hang, patience=1)
+    played = split_core(hang, retry_timeout=1)
     for _ in range(3):
         with pytest.raises(ratequeue.Unavailable):
             open_pool(played, timeout=0)

@@ -35,7 +35,7 @@ def test_both_clients_believe_the_ca_that_they_are_given(tls_node: TlsNode, monk
 def test_errors_say_what_to_do(tls_node: TlsNode, tmp_path: Path) -> None:
     for ca in (None, tls_node.other_ca):
         with (
-            ratequeue.Client(tls_node.url, ca=ca, patience=2) as client,
+            ratequeue.Client(tls_node.url, ca=ca, retry_timeout=2) as client,
             pytest.raises(ratequeue.Unavailable, match="RATEQUEUE_CA"),
         ):
             client.stats("secured")

@@ -32,13 +32,15 @@ def acquires(client: ratequeue.Client, response: object) -> None:
         lease.check()
     with ratequeue.acquire("r", on_unavailable="allow", on_wait=lambda position, after: print(position + 1, after)):
         pass
-    with ratequeue.acquire("r", on_unavailable=ratequeue.local(0.25), patience=3, base_url=["a", "b"], api_key="k"):
+    with ratequeue.acquire(
+        "r", on_unavailable=ratequeue.local(0.25), retry_timeout=3, base_url=["a", "b"], api_key="k"
+    ):
         pass
     with client.acquire(
         "r", on_unavailable=ratequeue.local(Fraction(1, 3), {"a": {"kind": "concurrency", "quota": 3}})
     ):
         pass
-    with ratequeue.try_acquire("r", 5, patience=0.5) as maybe:
+    with ratequeue.try_acquire("r", 5, retry_timeout=0.5) as maybe:
         if maybe is not None:
             maybe.report(1)
     with client.acquire(["a", "b"], lane="tenant", timeout="5s") as lease:
@@ -129,7 +131,7 @@ async def asynchronous() -> None:
     async with rq.acquire("r", timeout=5) as lease:
         lost: asyncio.Event = lease.lost
         lease.report(1)
-    async with rq.AsyncClient("a", patience=3, on_unavailable="allow") as client:
+    async with rq.AsyncClient("a", retry_timeout=3, on_unavailable="allow") as client:
         async with client.try_acquire("r") as maybe:
             print(maybe is None or maybe.id)
         held: rq.Lease = await client.acquire("r").open()

@@ -36,7 +36,6 @@ class Options(TypedDict, total=False):
     on_unavailable: OnUnavailable
     metadata: Optional[Mapping[str, str]]
     on_wait: Optional[OnWait]
-    patience: Optional[Duration]
     retry_timeout: Optional[Duration]
 
 
@@ -55,11 +54,11 @@ def checked(caller: str, options: Mapping[str, Any], shared: bool = True) -> dic
         if name not in (SharedOptions if shared else Options).__annotations__ and name != "idempotency_key":
             raise TypeError(f"{caller} got an unexpected keyword argument {name!r}")
     get = options.get
-    wire.acquire_request("r", 1, get("timeout"), get("priority", 5), get("ttl"), None, get("metadata"), get("patience"))
+    wire.acquire_request(
+        "r", 1, get("timeout"), get("priority", 5), get("ttl"), None, get("metadata"), get("retry_timeout")
+    )
     if get("lane") is not None and not callable(options["lane"]):
         wire.check_lane(options["lane"])
-    if get("retry_timeout") is not None:
-        wire.check_retry_timeout(options["retry_timeout"])
     if options.get("on_unavailable") is not None:
         check_on_unavailable(options["on_unavailable"])
     return dict(options)

@@ -119,11 +119,7 @@ class Process:
 class Node:
     """A single node on a free port, with its data in the given directory."""
 
-    def __init__(self, directory: Optional[Path] = None, *, folder: Optional[Path] = None) -> None:
-        """``folder`` is an older name for ``directory``."""
-        directory = directory or folder
-        if directory is None:
-            raise TypeError("Node() requires a directory")
+    def __init__(self, directory: Path) -> None:
         self._directory = directory
         self.url = ""
         """The node's URL, which stays the same across restarts."""

@@ -37,7 +37,6 @@ def acquire(
     on_unavailable: OnUnavailable = "deny",
     metadata: Optional[Mapping[str, str]] = None,
     on_wait: Optional[OnWait] = None,
-    patience: Optional[Duration] = None,
     retry_timeout: Optional[Duration] = None,
 ) -> Acquire[Lease]:
     """Acquires a lease for the duration of a block, waiting in the resource's queue until it is granted.
@@ -62,7 +61,6 @@ def acquire(
     ``on_wait``: called with the queue position (from 1) and the estimated seconds left, every 1 to 5 s. With asyncio it may be
     a coroutine function.
     ``retry_timeout``: seconds for which requests are retried while the cluster is unavailable. Default: the client's (20).
-    ``patience`` is an older name for it.
 
     A duration may also be a ``timedelta``, or text such as ``"1m30s"``.
 
@@ -87,7 +85,7 @@ def acquire(
         on_unavailable,
         metadata,
         on_wait,
-        patience if retry_timeout is None else retry_timeout,
+        retry_timeout,
         lane,
     )
 
@@ -104,8 +102,7 @@ def try_acquire(
     idempotency_key: Optional[str] = None,
     on_unavailable: OnUnavailable = "deny",
     metadata: Optional[Mapping[str, str]] = None,
-    patience: Optional[Duration] = TRY_RETRY_TIMEOUT,
-    retry_timeout: Optional[Duration] = None,
+    retry_timeout: Optional[Duration] = TRY_RETRY_TIMEOUT,
 ) -> Acquire[Optional[Lease]]:
     """Acquires without waiting. The block receives the lease, or None if it cannot be granted now.
 
@@ -123,7 +120,7 @@ def try_acquire(
         on_unavailable,
         metadata,
         None,
-        patience if retry_timeout is None else retry_timeout,
+        TRY_RETRY_TIMEOUT if retry_timeout is None else retry_timeout,
         lane,
     )
 

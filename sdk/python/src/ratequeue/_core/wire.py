@@ -268,7 +268,7 @@ def check_retry_timeout(duration: Duration) -> float:
     seconds: float = durations.seconds(duration)
     if not is_number(seconds) or not seconds > 0:
         raise ConfigurationError(
-            f"retry_timeout (patience) is {duration!r}: expected a positive number of seconds, or text such as '1m30s'"
+            f"retry_timeout is {duration!r}: expected a positive number of seconds, or text such as '1m30s'"
         )
     return seconds
 

@@ -216,8 +216,7 @@ class Client:
     ``base_url``: the node URLs, as a list or comma-separated. Default: ``RATEQUEUE_URL``, else ``127.0.0.1:7600``. The default
     scheme is https if a CA is configured, and otherwise http.
     ``api_key``: the key, or ``@path`` of a file that is read again when the key is rejected. Default: ``RATEQUEUE_API_KEY``.
-    ``retry_timeout``: seconds for which a request is retried while the cluster is unavailable (default 20). ``patience`` is an
-    older name for it.
+    ``retry_timeout``: seconds for which a request is retried while the cluster is unavailable (default 20).
     ``on_unavailable``: the default for :func:`ratequeue.acquire`.
     ``ca``: a PEM file with the cluster's CA. Default: ``RATEQUEUE_CA``, else the certificates that httpx trusts.
     ``verify``: an alternative to ``ca``, as in httpx.
@@ -237,16 +236,15 @@ class Client:
         base_url: Urls = None,
         *,
         api_key: Optional[str] = None,
-        patience: Duration = RETRY_TIMEOUT,
+        retry_timeout: Optional[Duration] = RETRY_TIMEOUT,
         on_unavailable: OnUnavailable = "deny",
         verify: Any = True,
         tracer: Any = None,
         proxy: Optional[str] = None,
         ca: CaFile = None,
-        retry_timeout: Optional[Duration] = None,
         background_release: Optional[bool] = None,
     ) -> None:
-        retry_timeout = patience if retry_timeout is None else retry_timeout
+        retry_timeout = RETRY_TIMEOUT if retry_timeout is None else retry_timeout
         self._setup(
             settings(base_url, api_key, retry_timeout, on_unavailable, verify, tracer, proxy, ca, background_release)
         )
@@ -264,7 +262,6 @@ class Client:
         on_unavailable: Optional[OnUnavailable] = None,
         metadata: Optional[Mapping[str, str]] = None,
         on_wait: Optional[OnWait] = None,
-        patience: Optional[Duration] = None,
         retry_timeout: Optional[Duration] = None,
     ) -> Acquire[Lease]:
         """Acquires a lease for the duration of a block. See :func:`ratequeue.acquire`."""
@@ -280,7 +277,7 @@ class Client:
             on_unavailable,
             metadata,
             on_wait,
-            patience if retry_timeout is None else retry_timeout,
+            retry_timeout,
             lane,
         )
 
@@ -295,8 +292,7 @@ class Client:
         idempotency_key: Optional[str] = None,
         on_unavailable: Optional[OnUnavailable] = None,
         metadata: Optional[Mapping[str, str]] = None,
-        patience: Optional[Duration] = TRY_RETRY_TIMEOUT,
-        retry_timeout: Optional[Duration] = None,
+        retry_timeout: Optional[Duration] = TRY_RETRY_TIMEOUT,
     ) -> Acquire[Optional[Lease]]:
         """Acquires without waiting. See :func:`ratequeue.try_acquire`."""
         return Acquire(
@@ -311,7 +307,7 @@ class Client:
             on_unavailable,
             metadata,
             None,
-            patience if retry_timeout is None else retry_timeout,
+            TRY_RETRY_TIMEOUT if retry_timeout is None else retry_timeout,
             lane,
         )
 
