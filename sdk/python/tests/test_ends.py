@@ -205,7 +205,7 @@ with client.acquire(name, ttl=300):
             eventually("nobody waits", lambda: client.stats("r")["queue_depth"] == 0, BUSY)
 
 
-@pytest.mark.parametrize("module", ["certifi", "httpcore", "httptools"])
+@pytest.mark.parametrize("module", ["certifi", "httpcore"])
 def test_an_end_while_the_first_call_imports_asks_no_node(module: str) -> None:
     """To give up is to acquire and release. Who has not sent anything would get a lease by that, and may end before it is back."""
     code = """

@@ -8,8 +8,6 @@ import gzip
 import os
 import socket
 import ssl
-import subprocess
-import sys
 import threading
 import time
 
@@ -17,7 +15,6 @@ import pytest
 import uvloop
 from cluster import nowhere
 from relay import Relay
-from waiting import eventually
 
 import ratequeue
 from ratequeue._core.effects import Send
@@ -135,9 +132,10 @@ def test_reads_every_form_of_response(stats, form):
         (WHOLE[:-1], "without sending a complete response"),
         (OK + b"Transfer-Encoding: chunked\r\n\r\na\r\n" + BODY + b"\r\n", "without sending a complete response"),
         (b"-ERR unknown command\r\n", "not valid HTTP"),
+        (WHOLE.replace(OK, OK + b"Content-Length: 9\r\n"), "not valid HTTP"),
         (OK + b"A: " + b"b" * 200_000, "too large"),
     ],
-    ids=["nothing", "head", "body", "last chunk", "not HTTP", "endless header"],
+    ids=["nothing", "head", "body", "last chunk", "not HTTP", "two lengths", "endless header"],
 )
 def test_rejects_an_incomplete_or_invalid_response(stats, sent, message):
     with responding(sent, then_close=True) as (url, _), pytest.raises(ratequeue.Unavailable, match=message) as raised:
@@ -280,24 +278,6 @@ def test_connections_share_a_lookup_unless_it_hangs_or_has_failed(loop, ratequeu
     assert 3 <= len(lookups) < 60
 
 
-def test_works_without_httptools(ratequeue_node, make, client):
-    name = make()
-    program = """
-import asyncio, sys
-sys.modules["httptools"] = None
-import ratequeue, ratequeue.aio
-async def main():
-    async with ratequeue.aio.acquire(sys.argv[2], base_url=sys.argv[1]) as lease:
-        print(lease.fencing_token)
-asyncio.run(main())
-with ratequeue.acquire(sys.argv[2], base_url=sys.argv[1]) as lease:
-    print(lease.fencing_token)
-"""
-    first, second = subprocess.check_output([sys.executable, "-c", program, ratequeue_node.url, name]).split()
-    assert 0 < int(first) < int(second)
-    eventually("both are released", lambda: client.stats(name)["held"] == 0, 10)
-
-
 def test_text_cannot_end_the_request_line_or_a_header(client, make):
     with pytest.raises(ratequeue.ConfigurationError, match="if-match"):
         client.resources.put(make(), SLOTS, if_version="1\r\nx: y")
@@ -313,31 +293,6 @@ def test_ctrl_c_inside_the_parser_is_not_a_protocol_error():
 
     with pytest.raises(KeyboardInterrupt):
         Interrupted().feed(WHOLE)
-
-
-@pytest.mark.parametrize(
-    "sent",
-    [
-        WHOLE.replace(OK, OK + b"Via: a,\r\n b\r\n"),
-        WHOLE.replace(b"\r\n", b"\n"),
-        WHOLE.replace(OK, OK + b"Content-Length: 10\r\n"),
-    ],
-    ids=["folded header", "bare line feeds", "repeated length"],
-)
-def test_reads_what_only_httpx_accepts(stats, sent):
-    with responding(sent) as (url, _):
-        assert stats(url, "r", nothing) == [{"held": 1}] * 2
-
-
-@pytest.mark.parametrize("header", [b"date: x", b"ratequeue-leader: http://a", b"connection: close"])
-def test_the_shortcut_for_a_plain_head_agrees_with_the_parser(header):
-    sent, results = OK + header + b"\r\ncontent-length: 10\r\n\r\n" + BODY, []
-    for parts in ([sent], [sent[:-1], sent[-1:]]):
-        reader = http1.ResponseReader()
-        assert [reader.feed(part) for part in parts] == [False, True][-len(parts) :]
-        response = reader.response("url", 0)
-        results.append((response.status, response.leader, response.content, reader.is_reusable))
-    assert results[0] == results[1]
 
 
 def test_a_connection_that_was_idle_for_too_long_is_not_used(stats, monkeypatch):

@@ -53,7 +53,6 @@ _DIMENSION = re.compile(r"[a-z][a-z0-9_]{0,31}\Z")
 _RESERVED = ("one", "load", "line")
 _KEY = re.compile(r"[!-~]{1,128}\Z")
 _encode = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
-_decode = json.JSONDecoder().raw_decode
 
 
 @dataclass
@@ -111,12 +110,6 @@ class Response:
 
     def json(self) -> Any:
         try:
-            # A node sends an object in UTF-8, which needs none of the detection that ``json.loads`` does.
-            if self.content[:2] == b'{"':
-                text = self.content.decode()
-                body, end = _decode(text)
-                if not text[end:].strip(" \t\r\n"):
-                    return body
             return json.loads(self.content) if self.content else None
         except ValueError as error:
             raise not_a_node(self) from error
@@ -197,11 +190,11 @@ class AcquireRequest:
 
     def http(self, hold_ms: int, has_fallback: bool = False) -> Request:
         first, is_pool = self.resources[0], len(self.resources) > 1
-        pool = f'"any_of":{_encode(self.resources)},' if is_pool else ""
+        pool = {"any_of": self.resources} if is_pool else {}
         return Request(
             "POST",
             "/v1/acquire" if is_pool else f"{resource_path(first)}/acquire",
-            f'{{{pool}{_members(self.fields)},"hold_ms":{hold_ms}}}'.encode(),
+            _encode({**pool, **self.fields, "hold_ms": hold_ms}).encode(),
             {"idempotency-key": self.key},
             hold_ms / 1000,
             self.http(0, has_fallback) if hold_ms else None,
@@ -218,18 +211,13 @@ class AcquireRequest:
 
     def _item(self) -> str:
         names = self.resources
-        target = f'"any_of":{_encode(names)}' if len(names) > 1 else f'"resource":{_encode(names[0])}'
-        return f'{{{target},"key":{_encode(self.key)},{_members(self.fields)}}}'
+        target = {"any_of": names} if len(names) > 1 else {"resource": names[0]}
+        return _encode({**target, "key": self.key, **self.fields})
 
     @property
     def nothing_used(self) -> Load:
         """Zero usage, in the shape of the load."""
         return 0 if isinstance(self.load, int) else dict.fromkeys(self.load, 0)
-
-
-def _members(fields: Mapping[str, Any]) -> str:
-    """Encodes a JSON object without its braces. Integers, which most values are, skip the slow start of the encoder."""
-    return ",".join([f'"{name}":{value if type(value) is int else _encode(value)}' for name, value in fields.items()])
 
 
 def acquire_request(
@@ -405,14 +393,14 @@ def release(lease_id: str, body: Mapping[str, Any]) -> Request:
     return Request(
         "POST",
         f"/v1/leases/{lease_id}/release",
-        f"{{{_members(body)}}}".encode(),
+        _encode(body).encode(),
         subject=lease_subject(lease_id),
         item=BatchItem(RELEASE_BATCH, lambda: release_item(lease_id, body)),
     )
 
 
 def release_item(lease_id: str, body: Mapping[str, Any]) -> str:
-    return f"{{{_members({'id': lease_id, **body})}}}"
+    return _encode({"id": lease_id, **body})
 
 
 def batch(path: str, subject: Optional[str], items: Sequence[str]) -> Request:

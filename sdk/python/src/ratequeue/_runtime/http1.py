@@ -7,10 +7,10 @@ HTTP library takes several times as long per request as a node takes for a fast 
 from __future__ import annotations
 
 import re
-import time
 from typing import Callable, Optional
 from urllib.parse import quote
 
+import httptools
 import httpx
 
 from .._core.effects import Send
@@ -33,20 +33,10 @@ _HEADERS = {
 }
 """The response headers that the client reads. Others are not decoded."""
 _UNSAFE_IN_PATH = re.compile(r"[^!-~]")
-_PLAIN_HEAD = re.compile(
-    rb"HTTP/1\.1 200 OK\r\n(?:(?:content-length: ([0-9]{1,9})|ratequeue-leader: ([!-~]+)|ratelimit: ([ -~]*)"
-    rb"|(?!connection|content-length|content-encoding|transfer-encoding)[a-z-]+: [ -~]*)\r\n)+\r\n"
-)
-"""The head of a success as a node sends it, which needs no callback for each header."""
-LENIENT_FOR = 600.0
 
 
 class ProtocolError(Exception):
     """The peer sent no complete and valid response."""
-
-
-class UnusualResponse(ProtocolError):
-    """The peer speaks HTTP, but the parser has rejected its response."""
 
 
 class Endpoint:
@@ -64,16 +54,6 @@ class Endpoint:
         self._base = parsed.path.rstrip("/")
         self._common: tuple[Optional[str], str] = (None, "")
         """The API key, and the header lines that were built with it."""
-        self._lenient_until = float("-inf")
-
-    @property
-    def needs_httpx(self) -> bool:
-        """True after a response that only httpx may accept, such as one with folded headers or bare line feeds."""
-        return time.monotonic() < self._lenient_until
-
-    def note_failure(self, error: Exception) -> None:
-        if isinstance(error, UnusualResponse):
-            self._lenient_until = time.monotonic() + LENIENT_FOR
 
     def encode(self, send: Send) -> bytes:
         """Returns a request as it is sent. Raises :class:`ConfigurationError` for an invalid header value."""
@@ -102,12 +82,7 @@ class ResponseReader:
     """Collects the responses on one connection. Call :meth:`expect` before each request."""
 
     def __init__(self) -> None:
-        # Not at the top: without httptools the package still works, through httpx.
-        import httptools
-
-        self._httptools = httptools
         self._parser = httptools.HttpResponseParser(self)
-        self._is_http = False
         self.expect()
 
     def expect(self) -> None:
@@ -123,27 +98,16 @@ class ResponseReader:
         """Parses received bytes, of which none mean the end of the stream. Returns True once the response is complete."""
         if not data:
             return self._finish()
-        if not self._size:
-            head = _PLAIN_HEAD.match(data)
-            if head and head[1] and head.end() + int(head[1]) == len(data):
-                self._status, self._body = 200, [bytes(data[head.end() :])]
-                self._headers = {"ratequeue-leader": head[2].decode()} if head[2] else {}
-                if head[3]:
-                    self._headers["ratelimit"] = head[3].decode()
-                self.is_reusable = True
-                return True
-            self._is_http = data[:7] == b"HTTP/1."
         self._size += len(data)
         try:
             self._parser.feed_data(data)
-        except self._httptools.HttpParserCallbackError as error:
+        except httptools.HttpParserCallbackError as error:
             # The callbacks raise nothing themselves, so this is from a signal handler, such as KeyboardInterrupt.
             raise error.__context__ or error from None
-        except (self._httptools.HttpParserError, self._httptools.HttpParserUpgrade) as error:
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
             self.is_reusable = False
             if not self._is_complete:
-                kind = UnusualResponse if self._is_http else ProtocolError
-                raise kind(f"the response is not valid HTTP ({error})") from None
+                raise ProtocolError(f"the response is not valid HTTP ({error})") from None
         if not self._is_complete and self._size > (RESPONSE_BYTES_MAX if self._status else HEAD_BYTES_MAX):
             raise ProtocolError("the response is too large")
         return self._is_complete

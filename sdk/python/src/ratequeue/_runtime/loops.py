@@ -266,7 +266,7 @@ class AsyncioRunner(Runner):
 def _connection(
     settings: Settings, endpoints: dict[str, Endpoint], resolvers: dict[str, Resolver], url: str
 ) -> transport.AsyncConnection:
-    if transport.is_direct(settings) and not endpoints[url].needs_httpx:
+    if settings.proxy is None:
         return StreamConnection(endpoints[url], resolvers[url])
     return AsyncProxiedConnection(settings)
 

@@ -1,4 +1,4 @@
-"""Connections through httpx, which supports HTTP, HTTPS and SOCKS proxies.
+"""Connections through a forward proxy. They use httpx, which supports HTTP, HTTPS and SOCKS proxies.
 
 Its transports are used directly, because its clients log every request.
 """

@@ -44,7 +44,6 @@ class SocketConnection:
                 self.close()
             return self._reader.response(send.url, sent)
         except (OSError, ProtocolError, UnicodeError) as error:
-            self._endpoint.note_failure(error)
             timed_out = isinstance(error, (socket.timeout, TimeoutError))
             return transport.failure(send, error, unsent=unsent, timed_out=timed_out)
 

@@ -155,7 +155,6 @@ class StreamConnection:
             finally:
                 (countdown.cancel if hold else countdown.pause)()
             if failure is not None:
-                self._endpoint.note_failure(failure)
                 return transport.failure(send, failure, unsent=False, timed_out=isinstance(failure, TimeoutError))
             return stream.reader.response(send.url, sent)
         except (OSError, ProtocolError, UnicodeError) as error:

@@ -301,7 +301,7 @@ def start_probe(probe: Probe, core: Core, endpoints: dict[str, Endpoint]) -> Non
 
 
 def _connection(settings: Settings, endpoints: dict[str, Endpoint], url: str) -> transport.Connection:
-    if transport.is_direct(settings) and not endpoints[url].needs_httpx:
+    if settings.proxy is None:
         return SocketConnection(endpoints[url])
     return ProxiedConnection(settings)
 

@@ -1,7 +1,7 @@
 """The parts of a connection that do not depend on how it does I/O: its choice, its TLS context and its errors.
 
 A connection serves one request at a time, and connects or reconnects when it needs to. After a failure or an exception its
-owner must close it. :mod:`.sockets` and :mod:`.streams` connect to a node directly, and :mod:`.proxied` uses httpx.
+owner must close it. :mod:`.sockets` and :mod:`.streams` connect to a node directly, and :mod:`.proxied` through a proxy.
 """
 
 from __future__ import annotations
@@ -41,27 +41,13 @@ class AsyncConnection(Protocol):
     async def aclose(self) -> None: ...
 
 
-def is_direct(settings: Settings) -> bool:
-    """Returns False if connections need httpx: for a proxy, or on an interpreter without httptools."""
-    return settings.proxy is None and _has_httptools()
-
-
 def warm_up(settings: Settings) -> None:
     """Loads the certificates and the lazy imports on first use, which can take tenths of a second."""
-    uses_httpx = not is_direct(settings)
-    if uses_httpx:
+    uses_proxy = settings.proxy is not None
+    if uses_proxy:
         _import_httpcore()
-    if not settings.trust.loaded and (uses_httpx or settings.uses_tls):
+    if not settings.trust.loaded and (uses_proxy or settings.uses_tls):
         settings.trust.context()
-
-
-@functools.cache
-def _has_httptools() -> bool:
-    try:
-        import httptools  # noqa: F401
-    except ImportError:
-        return False
-    return True
 
 
 @functools.cache
