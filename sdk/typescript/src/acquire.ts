@@ -129,7 +129,6 @@ export class Acquisition {
     const isPool = this.resources.length > 1;
     const body = {
       any_of: isPool ? this.resources : undefined,
-      // Older servers reject the field, so the default is left out.
       lane: this.lane === "default" ? undefined : this.lane,
       load: this.load,
       wait_ms: this.timeoutMs,
@@ -153,18 +152,18 @@ export class Acquisition {
   }
 
   /** Acquires, and waits in the queue across requests and nodes. Call `abandon` after a failure. */
-  run(patienceMs: number, holdMsUsual: number): Promise<Grant> {
+  run(retryTimeoutMs: number, holdMsUsual: number): Promise<Grant> {
     const { wholePool = this.resources } = this.options;
-    if (wholePool.length === 1 || this.#hasGivenKey) return this.#runWhole(patienceMs, holdMsUsual);
-    return this.#runPool(wholePool, patienceMs, holdMsUsual);
+    if (wholePool.length === 1 || this.#hasGivenKey) return this.#runWhole(retryTimeoutMs, holdMsUsual);
+    return this.#runPool(wholePool, retryTimeoutMs, holdMsUsual);
   }
 
   /** A pool that turns out to have several placements is left to `split.ts`. */
-  async #runPool(wholePool: readonly string[], patienceMs: number, holdMs: number): Promise<Grant> {
+  async #runPool(wholePool: readonly string[], retryTimeoutMs: number, holdMs: number): Promise<Grant> {
     const { cluster, releases, polls, resources, began, timeoutMs, signal } = this;
     if (!this.#split && !cluster.placements.splits(wholePool)) {
       try {
-        return await this.#runWhole(patienceMs, holdMs);
+        return await this.#runWhole(retryTimeoutMs, holdMs);
       } catch (error) {
         if (!cluster.placements.learn(error)) throw error;
       }
@@ -188,16 +187,16 @@ export class Acquisition {
     };
     const queue = `${this.#priority ?? PRIORITY} ${this.lane}`;
     const call = { resources, wholePool, queue, began, timeoutMs, signal, acquire };
-    return new SplitAcquisition(cluster, call).run(patienceMs);
+    return new SplitAcquisition(cluster, call).run(retryTimeoutMs);
   }
 
-  async #runWhole(patienceMs: number, holdMsUsual: number): Promise<Grant> {
+  async #runWhole(retryTimeoutMs: number, holdMsUsual: number): Promise<Grant> {
     this.signal.throwIfAborted();
     // With a fallback, such a failure could start an outage.
     this.#call.failsFast = this.timeoutMs === 0 && !this.hasFallback;
     if (!this.#isNodeOverloaded) {
       const leftMs = Math.max(this.#deadline - now(), LAST_POLL_MS);
-      const first = this.cluster.start(this.#call, Math.min(attemptMs(patienceMs), leftMs), this.signal);
+      const first = this.cluster.start(this.#call, Math.min(attemptMs(retryTimeoutMs), leftMs), this.signal);
       try {
         const grant = this.#immediateGrant(await first.result);
         if (grant) return grant;
@@ -208,7 +207,7 @@ export class Acquisition {
     }
     for (let requeues = 0; ; requeues++) {
       try {
-        return await this.#queue(patienceMs, holdMsUsual);
+        return await this.#queue(retryTimeoutMs, holdMsUsual);
       } catch (error) {
         if (requeues === REQUEUES_MAX || !this.#mayRequeue(error)) throw error;
         this.#renew();
@@ -254,7 +253,7 @@ export class Acquisition {
     };
   }
 
-  async #queue(patienceMs: number, holdMsUsual: number): Promise<Grant> {
+  async #queue(retryTimeoutMs: number, holdMsUsual: number): Promise<Grant> {
     let holdMsMax = HOLD_MS.max;
     const deadline = this.#deadline;
     // The first request is no long poll, so that the client learns the lease id at once.
@@ -264,7 +263,7 @@ export class Acquisition {
     let grant: Grant;
     try {
       for (;;) {
-        const reply = await this.#poll(holdMs, patienceMs, deadline);
+        const reply = await this.#poll(holdMs, retryTimeoutMs, deadline);
         if (reply === undefined || reply instanceof PollInterrupted) {
           [interrupted, holdMs] = [reply, 0];
           continue;
@@ -475,7 +474,7 @@ export class Acquisition {
     try {
       const view = this.#lease ?? (await this.#find(this.#call));
       // A key that the caller chose may be in use again by the time of a late retry.
-      const until = this.#hasGivenKey ? now() + this.cluster.settings.patienceMs : Infinity;
+      const until = this.#hasGivenKey ? now() + this.cluster.settings.retryTimeoutMs : Infinity;
       await this.releases.send(this.#unused(view), until, true);
     } catch (error) {
       if (error instanceof Unavailable) this.#defer();
@@ -501,8 +500,10 @@ export class Acquisition {
 
   #unused(view: LeaseView): Release {
     // Another acquire with the caller's key may be using the lease.
-    const marks = this.#hasGivenKey ? {} : { unused: true, extended: this.#mayBeExtended };
-    return new Release(this.releases, view, { used: zero(this.load), ...marks });
+    const report = this.#hasGivenKey
+      ? { used: zero(this.load) }
+      : { unused: true, extended: this.#mayBeExtended };
+    return new Release(this.cluster, view, report);
   }
 }
 

@@ -18,7 +18,7 @@ import { IS_WORKERD } from "./workerd.js";
 const BATCH_MAX = { items: 256, bytes: 60_000 };
 /** Unfinished requests of one line. Together they leave sockets for other lines. */
 const IN_FLIGHT_MAX = { singles: 16, batches: 4 };
-/** A batch route that was rejected is tried again after this long, in case the node was upgraded. */
+/** A batch route that was rejected is tried again after this long, in case the gateway was reconfigured. */
 const DISABLED_MS = 600_000;
 
 type Result = Reply | NoReply;
@@ -194,7 +194,7 @@ export class Batcher {
         return { ...reply, status: item.status, rateLimit, body: item };
       });
     }
-    // An older node, or a gateway that allows only certain paths.
+    // A gateway may allow only certain paths.
     const isFromNode = isObject(body) && typeof body.code === "string";
     if ([404, 405, 501].includes(status) || (status !== 401 && !isFromNode)) {
       this.#disabledUntil.set(url + path, now() + DISABLED_MS);

@@ -25,7 +25,7 @@ import { Recent } from "./recent.js";
 import { BUDGET_MS, Releases } from "./releases.js";
 import { ResourceCache } from "./resource-cache.js";
 import { Resources } from "./resources.js";
-import { retryTimeoutOf, Settings } from "./settings.js";
+import { Settings } from "./settings.js";
 import { Templates } from "./templates.js";
 import { Cancellation, onAbort } from "./time.js";
 import type {
@@ -40,14 +40,12 @@ import type {
 import { checkDuration, checkOnUnavailable, checkOptions, invalid } from "./validate.js";
 import { IS_WORKERD } from "./workerd.js";
 
-const TRY_PATIENCE_MS = 1000;
+const TRY_RETRY_TIMEOUT_MS = 1000;
 /** Time that `close` waits for releases. */
 const CLOSE_MS = 2000;
 const FLUSH_MS = 5000;
 const TRY_OPTIONS =
-  "load priority lane ttlMs idempotencyKey metadata signal onUnavailable retryTimeoutMs patienceMs".split(
-    " ",
-  );
+  "load priority lane ttlMs idempotencyKey metadata signal onUnavailable retryTimeoutMs".split(" ");
 const OPTIONS = [...TRY_OPTIONS, "timeoutMs", "onWait"];
 
 type Work<T> = (lease: Lease) => T | Promise<T>;
@@ -103,9 +101,9 @@ export class RateQueue implements AsyncDisposable {
   async tryAcquire(resource: Target, options: TryAcquireOptions = {}): Promise<Lease | null> {
     checkOptions(options, TRY_OPTIONS);
     this.#warnIfIgnored(resource, options);
-    const patienceMs = options.patienceMs ?? TRY_PATIENCE_MS;
+    const retryTimeoutMs = options.retryTimeoutMs ?? TRY_RETRY_TIMEOUT_MS;
     try {
-      return new Lease(await this.#open(resource, { ...options, patienceMs, timeoutMs: 0 }));
+      return new Lease(await this.#open(resource, { ...options, retryTimeoutMs, timeoutMs: 0 }));
     } catch (error) {
       if (error instanceof Blocked) return null;
       throw error;
@@ -233,7 +231,11 @@ export class RateQueue implements AsyncDisposable {
     options.signal?.throwIfAborted();
     const { settings } = this.#cluster;
     const choice = checkOnUnavailable(options.onUnavailable ?? settings.onUnavailable);
-    const patienceMs = retryTimeoutOf(options, settings.patienceMs);
+    const retryTimeoutMs = checkDuration(
+      "retryTimeoutMs",
+      options.retryTimeoutMs ?? settings.retryTimeoutMs,
+      1,
+    );
     const cancel = new Cancellation();
     const acquisition = new Acquisition(
       this.#cluster,
@@ -246,8 +248,8 @@ export class RateQueue implements AsyncDisposable {
     const unsubscribe = options.signal && onAbort(options.signal, () => cancel.abort(options.signal?.reason));
     const grant =
       choice === "deny"
-        ? acquisition.run(patienceMs, HOLD_MS.max)
-        : this.#fallback.acquire(acquisition, choice, patienceMs, estimateBehind(options.load));
+        ? acquisition.run(retryTimeoutMs, HOLD_MS.max)
+        : this.#fallback.acquire(acquisition, choice, retryTimeoutMs, estimateBehind(options.load));
     this.#pending.set(cancel, grant);
     try {
       return new Holder(this.#releases, await grant, acquisition.ttlMs);

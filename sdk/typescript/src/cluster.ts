@@ -19,7 +19,7 @@ import { Outages } from "./outages.js";
 import { Placements } from "./placements.js";
 import { Probes } from "./probes.js";
 import { Recent } from "./recent.js";
-import { errorOf, NOT_ENABLED, OVERLOADED, retryAfterOf } from "./replies.js";
+import { errorOf, OVERLOADED, retryAfterOf } from "./replies.js";
 import type { Settings } from "./settings.js";
 import { Cancellation, now, type Signal, sleep } from "./time.js";
 import { type Call, type NoReply, type Reply, Transport } from "./transport.js";
@@ -60,8 +60,6 @@ export interface RetryOptions {
   first?: Attempt | undefined;
   /** Time for all attempts, not counting the long poll. Default: the client's retry timeout. */
   budgetMs?: number;
-  /** A shorter budget that starts when a node responds with `feature-not-enabled`. */
-  featureBudgetMs?: number;
   /** Absolute deadline. */
   until?: number;
   /** One attempt gets at most this fraction of the remaining time, so that other nodes get a turn. */
@@ -111,7 +109,7 @@ export class Cluster {
 
   /** Returns the first successful response. Throws the server's error, `PollInterrupted` or `Unavailable`. */
   async call(call: Call, options: RetryOptions = {}): Promise<Reply> {
-    const { budgetMs = this.settings.patienceMs, share } = options;
+    const { budgetMs = this.settings.retryTimeoutMs, share } = options;
     let { until = Infinity, first } = options;
     const signal = options.signal ?? this.closed;
     const failures = new Failures(this.nodes.urls);
@@ -169,7 +167,6 @@ export class Cluster {
 
       if (error.code === OVERLOADED) options.onOverloaded?.(requiredMs);
       allowForDelay(sentAt + timeoutMs);
-      if (error.code === NOT_ENABLED) left = Math.min(left, options.featureBudgetMs ?? left);
       deadline = Math.min(deadline, now() + left);
       const spare = deadline - now() - ATTEMPT_MS.min;
       if (spare <= requiredMs) throw failures.toError(call);

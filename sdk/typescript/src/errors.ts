@@ -44,7 +44,7 @@ export class Blocked extends RateQueueError {
   readonly retryAfterMs: number | undefined;
   /** The exhausted limits (`lane:NAME` for a lane's ceiling), `pause:CAUSE`, or `queue` for other waiters. */
   readonly violated: readonly string[];
-  /** The remaining quota, as in `Lease.limits`. For a pool, it has only budgets. Needs RateQueue 0.6.0. */
+  /** The remaining quota, as in `Lease.limits`. For a pool, it has only budgets. */
   declare readonly limits: Readonly<Record<string, LimitStatus>>;
 
   constructor(message: string, details: ErrorDetails = {}) {

@@ -7,7 +7,7 @@ import { passThrough } from "./pass-through.js";
 import { Attempt, type Ending, type Plan } from "./providers/attempt.js";
 import { inFormOfLoad, shortName } from "./providers/dimensions.js";
 import { hasBill } from "./release.js";
-import type { Report } from "./reports.js";
+import { feedbackFields, type Report } from "./reports.js";
 import type { ResourceCache } from "./resource-cache.js";
 import { after } from "./time.js";
 import { isUnsent } from "./unsent.js";
@@ -109,7 +109,7 @@ export class Exchange implements Work {
     try {
       await this.lease.report({
         used: inFormOfLoad(used, this.plan, this.#attempt.keepsLoad),
-        ...this.lease.releases.reports.fields(feedback),
+        ...feedbackFields(this.context.cluster, feedback),
       });
     } catch (error) {
       if (error instanceof LeaseLost) return;
@@ -162,7 +162,7 @@ export class Exchange implements Work {
       estimated: this.#attempt.isEstimated || undefined,
       unused: this.#isSent ? undefined : true,
       extended: this.#isSent ? undefined : this.lease.grant.mayBeExtended,
-      ...this.lease.releases.reports.fields(feedback),
+      ...feedbackFields(this.context.cluster, feedback),
     };
   }
 

@@ -34,7 +34,7 @@ export class Fallback {
   async acquire(
     acquisition: Acquisition,
     choice: Choice,
-    patienceMs: number,
+    retryTimeoutMs: number,
     localLoad = acquisition.load,
   ): Promise<Grant> {
     const { name } = acquisition;
@@ -46,7 +46,7 @@ export class Fallback {
       if (!outage) {
         try {
           // Short polls notice a hung node sooner.
-          const grant = await acquisition.run(Math.min(patienceMs, FALLBACK_AFTER_MS), HOLD_MS.min);
+          const grant = await acquisition.run(Math.min(retryTimeoutMs, FALLBACK_AFTER_MS), HOLD_MS.min);
           if (choice !== "allow") for (const each of acquisition.resources) void this.#refresh(each);
           return grant;
         } catch (error) {

@@ -53,7 +53,7 @@ export interface FetchOptions extends RequestOptions {
 
 /** @internal */
 export const REQUEST_OPTIONS =
-  "priority lane ttlMs timeoutMs metadata onUnavailable retryTimeoutMs patienceMs onWait".split(" ");
+  "priority lane ttlMs timeoutMs metadata onUnavailable retryTimeoutMs onWait".split(" ");
 const OPTIONS = ["provider", "load", "fetch", "isolate", "ignoreHeaders", ...REQUEST_OPTIONS];
 
 /** A limited `fetch` that sends through `inner`, unless its options name another function. */

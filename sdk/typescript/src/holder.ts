@@ -7,7 +7,7 @@
 
 import process from "node:process";
 import { type Grant, validUntil } from "./acquire.js";
-import type { Cluster } from "./cluster.js";
+import { type Cluster, leaseCall } from "./cluster.js";
 import { LeaseLost } from "./errors.js";
 import { nameOf, type Owner, Release } from "./release.js";
 import { billsInFlight, type Releases } from "./releases.js";
@@ -171,11 +171,11 @@ export class Holder implements Owner {
 
   async #send(fields: Report, signal?: Signal) {
     // Each attempt gets a third of the time, so that two of three nodes may hang.
-    const budgetMs = Math.min(this.validUntil - now(), this.cluster.settings.patienceMs);
+    const budgetMs = Math.min(this.validUntil - now(), this.cluster.settings.retryTimeoutMs);
     const options = { budgetMs, share: 1 / 3, signal };
     this.grant.mayBeExtended = true;
     try {
-      const reply = await this.releases.reports.send(this.grant.view.id, "extend", fields, options);
+      const reply = await this.cluster.call(leaseCall(this.grant.view.id, "extend", fields), options);
       validUntil(reply);
       return reply;
     } catch (error) {
@@ -252,7 +252,7 @@ export class Holder implements Owner {
       this.releasing = Promise.resolve();
       return undefined;
     }
-    const release = new Release(releases, view, report, this);
+    const release = new Release(this.cluster, view, report, this);
     this.#release = release;
     const isDeferred = mayDefer && !report.outcome && !this.isLost && releases.accepts(view);
     this.releasing = isDeferred

@@ -1,6 +1,7 @@
 import type { Holder } from "./holder.js";
 import { decodeName } from "./names.js";
 import { parseRemaining } from "./remaining.js";
+import { feedbackFields } from "./reports.js";
 import { now } from "./time.js";
 import type { Billed, Duration, Feedback, LimitStatus, Load } from "./types.js";
 import { checkBilled, checkDuration, checkLoad, checkOptions, isObject } from "./validate.js";
@@ -80,8 +81,7 @@ export class Lease implements AsyncDisposable {
 
   /**
    * The quota that remained after the grant: by limit, `lane:LIMIT` and `budget:NAME:LIMIT`. Reading it
-   * sends no request. It is empty if the lease is degraded. A server before 0.6.0 omits budgets, and
-   * reports nothing for a batched acquire.
+   * sends no request. It is empty if the lease is degraded.
    */
   get limits(): Readonly<Record<string, LimitStatus>> {
     return parseRemaining(this.#holder.grant.rateLimit);
@@ -139,7 +139,7 @@ export class Lease implements AsyncDisposable {
    * succeeds, pass `outcome: "ok"` here or to `release`.
    */
   async feedback(feedback: Feedback): Promise<void> {
-    await this.#holder.report(this.#holder.releases.reports.fields(feedback));
+    await this.#holder.report(feedbackFields(this.#holder.cluster, feedback));
   }
 
   /** Extends the lease now. A given `ttlMs` also applies to later heartbeats. */
@@ -155,7 +155,7 @@ export class Lease implements AsyncDisposable {
   async release(options: Feedback & { billed?: Billed | undefined } = {}): Promise<void> {
     checkOptions(options, ["outcome", "retryAfterMs", "observed", "billed"]);
     const { outcome, retryAfterMs, observed, billed } = options;
-    const fields = this.#holder.releases.reports.fields({ outcome, retryAfterMs, observed });
+    const fields = feedbackFields(this.#holder.cluster, { outcome, retryAfterMs, observed });
     if (!this.released && billed !== undefined) this.#holder.reported.billed = checkBilled(billed);
     if (!this.released) Object.assign(this.#holder.reported, fields);
     dropped.unregister(this);

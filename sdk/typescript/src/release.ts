@@ -1,15 +1,12 @@
-/** The request that ends one lease: its body, its forms for older servers, and its result. */
+/** The request that ends one lease: its body and its result. */
 
-import type { Cluster } from "./cluster.js";
+import { type Cluster, leaseCall } from "./cluster.js";
 import { LeaseLost, messageOf, RateQueueError, Unavailable } from "./errors.js";
-import { isUnknownField, NOT_ENABLED } from "./replies.js";
-import type { Report, Reports } from "./reports.js";
+import type { Report } from "./reports.js";
 import { now } from "./time.js";
 import type { LeaseView } from "./types.js";
 import { isObject } from "./validate.js";
 
-/** The fields that servers before 0.4.0 reject. */
-const NEWER_FIELDS = ["unused", "extended", "estimated", "counted_window_ms"] as const;
 /** After this long, a response no longer describes the provider's rate limits. */
 const FEEDBACK_MS = 20_000;
 
@@ -32,22 +29,20 @@ export class Release {
   /** The cause of the last failure. */
   cause = "no response yet";
 
-  /** With `unused`, the other fields of the report are sent only to a server that rejects it. */
+  /** With `unused`, the usage and the feedback are dropped, because the server rejects the combination. */
   constructor(
-    private readonly context: { cluster: Cluster; reports: Reports },
+    private readonly cluster: Cluster,
     readonly view: LeaseView,
     private report: Report,
     private readonly owner?: Owner,
   ) {
-    // An older server grants no lease with a spend, and so never sees the field.
-    if (view.spend === undefined) report.billed = undefined;
-    // An older server would bill nothing for this dimension. It rejects `estimated`, and gets its own form.
-    if (report.billed?.cache_write_1h !== undefined) report.estimated ??= false;
+    if (report.unused) this.report = { unused: true, extended: report.extended || undefined };
+    // `billed` has no effect without prices.
+    else if (view.spend === undefined) report.billed = undefined;
   }
 
   get body(): Report {
     const { report } = this;
-    if (report.unused) return { unused: true, extended: report.extended || undefined };
     const ageMs = Math.floor(now() - this.began);
     if (ageMs < FEEDBACK_MS) return report;
     const { observed: _, ...rest } = report;
@@ -62,10 +57,10 @@ export class Release {
       const { report } = this;
       try {
         const options = { budgetMs, until: now() + budgetMs, detached };
-        this.confirm((await this.context.reports.send(this.view.id, "release", this.body, options)).body);
+        this.confirm((await this.cluster.call(leaseCall(this.view.id, "release", this.body), options)).body);
       } catch (error) {
         this.cause = messageOf(error);
-        if (error instanceof Unavailable && error.code !== NOT_ENABLED) break;
+        if (error instanceof Unavailable) break;
         if (error instanceof LeaseLost) this.#onEnded(error);
         // A concurrent call may have simplified the report already.
         else if (report === this.report && !this.#simplify(error)) this.giveUp();
@@ -89,8 +84,7 @@ export class Release {
   giveUp(cause = this.cause): void {
     if (this.isDone) return;
     this.isDone = true;
-    const { view, owner } = this;
-    const { cluster } = this.context;
+    const { cluster, view, owner } = this;
     if (hasBill(view)) {
       const { used, billed, estimated, unused, outcome } = this.body;
       const report = JSON.stringify({ used, billed, estimated, unused, outcome });
@@ -112,37 +106,19 @@ export class Release {
   /** Removes what the server may have rejected, so that the lease still ends. Returns false if nothing is left. */
   #simplify(error: unknown): boolean {
     if (!(error instanceof RateQueueError) || error.status === undefined) return false;
-    const { report } = this;
-    const isTooNew = (field: string) =>
-      Reflect.get(report, field) !== undefined && isUnknownField(error, field);
-    if (error.status === 400 && (report.unused || NEWER_FIELDS.some(isTooNew))) {
-      this.report = olderForm(report);
-      return true;
-    }
     // Without its key, the server accepts no other form either.
-    const [part, rest] = error.status === 401 ? [] : (withoutPart(report) ?? []);
+    const [part, rest] = error.status === 401 ? [] : (withoutPart(this.report) ?? []);
     if (!rest || !this.owner) return false;
     this.report = rest;
     this.owner.onRejection();
     const message = `the server rejected the ${part} for ${this.view.resource}`;
-    this.context.cluster.warnOnce(`${message}: ${error.message}`, message);
+    this.cluster.warnOnce(`${message}: ${error.message}`, message);
     return true;
   }
 }
 
 export function nameOf({ id, resource }: LeaseView): string {
   return `lease ${id} of ${resource}`;
-}
-
-/** Returns a report as a server before 0.4.0 accepts it. */
-function olderForm(report: Report): Report {
-  const older = { ...report };
-  for (const field of NEWER_FIELDS) older[field] = undefined;
-  // Such a server takes one number for all limits. The usage keeps the long windows right.
-  if (report.counted_window_ms !== undefined) older.counted = undefined;
-  const { cache_write_1h: hourly, ...billed } = report.billed ?? {};
-  if (hourly !== undefined) older.billed = { ...billed, cache_write: (billed.cache_write ?? 0) + hourly };
-  return older;
 }
 
 /** Drops the observations, which may name a removed limit, or else the outcome, the usage or the bill. */

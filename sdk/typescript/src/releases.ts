@@ -14,7 +14,6 @@ import { encode, takeChunk } from "./batch.js";
 import { type Cluster, leaseSubject, RELEASE_BATCH } from "./cluster.js";
 import { DeferredCleanups } from "./deferred.js";
 import { hasBill, type Release } from "./release.js";
-import { Reports } from "./reports.js";
 import type { ResourceCache } from "./resource-cache.js";
 import { Retries } from "./retries.js";
 import { after, now, sleep } from "./time.js";
@@ -54,7 +53,6 @@ interface Sender {
 }
 
 export class Releases {
-  readonly reports: Reports;
   readonly retries: Retries;
   readonly deferred: DeferredCleanups;
   /** The leases whose release is about to start, and the releases during their first attempts. */
@@ -68,7 +66,6 @@ export class Releases {
     readonly cluster: Cluster,
     private readonly cache: ResourceCache,
   ) {
-    this.reports = new Reports(cluster);
     this.retries = new Retries(cluster);
     this.deferred = new DeferredCleanups(cluster);
   }
@@ -76,7 +73,7 @@ export class Releases {
   /** Sends a release. If no node completes it soon, resolves and leaves it to the retries. */
   async send(release: Release, validUntil: number, detached = false): Promise<void> {
     const began = now();
-    const usefulMs = Math.min(this.cluster.settings.patienceMs, Math.max(validUntil - began, 0) + 1000);
+    const usefulMs = Math.min(this.cluster.settings.retryTimeoutMs, Math.max(validUntil - began, 0) + 1000);
     if (hasBill(release.view)) billsInFlight.add(release);
     const budgetMs = detached ? usefulMs : Math.min(usefulMs, BUDGET_MS);
     this.unfinished.add(release);
@@ -183,7 +180,7 @@ export class Releases {
   /** Returns the result of each item, or none. */
   async #sendBatch(subject: string, items: object[]): Promise<unknown[]> {
     const call = { method: "POST", path: RELEASE_BATCH, subject, body: { items }, isUrgent: true };
-    const budgetMs = Math.min(BUDGET_MS, this.cluster.settings.patienceMs);
+    const budgetMs = Math.min(BUDGET_MS, this.cluster.settings.retryTimeoutMs);
     const { body } = await this.cluster.call(call, { budgetMs, until: now() + budgetMs });
     return isObject(body) && Array.isArray(body.items) && body.items.length === items.length
       ? body.items

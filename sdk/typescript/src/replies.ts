@@ -40,11 +40,6 @@ export function endsAcquire(error: errors.RateQueueError): boolean {
   return error.budget !== undefined || final.some((type) => error instanceof type);
 }
 
-/** Returns true if a server rejected a request because it is too old to know the field. */
-export function isUnknownField(error: unknown, field: string): boolean {
-  return error instanceof errors.ConfigurationError && error.message.includes(`unknown field \`${field}\``);
-}
-
 /** Builds the error for a failure response. `Unavailable` means that another node may be tried. */
 export function errorOf(reply: Reply): errors.RateQueueError {
   const { body, status } = reply;

@@ -1,9 +1,6 @@
-/** Feedback in extends and releases: its validation, and the form that a 0.2.0 server accepts. */
+/** The body of an extend or a release, and the validation of its feedback. */
 
-import { type Cluster, leaseCall, type RetryOptions } from "./cluster.js";
-import { isUnknownField } from "./replies.js";
-import { now } from "./time.js";
-import type { Reply } from "./transport.js";
+import type { Cluster } from "./cluster.js";
 import type { Billed, Feedback, Load, Observation } from "./types.js";
 import {
   checkDuration,
@@ -15,8 +12,6 @@ import {
   LOAD_MAX,
 } from "./validate.js";
 
-/** After a server has rejected `limit` or `reset_ms`, they are omitted for this long. */
-const OMIT_MS = 600_000;
 /** The optional fields of an observation, with their bounds. */
 const OPTIONAL = [
   ["limit", 1, LOAD_MAX],
@@ -38,67 +33,35 @@ export interface Report {
   observed?: Record<string, Observation>;
 }
 
-export class Reports {
-  #omitUntil = -Infinity;
-
-  constructor(private readonly cluster: Cluster) {}
-
-  /** Validates feedback and returns its request fields, without those that are unset. */
-  fields(feedback: Feedback): Report {
-    checkOptions(feedback, ["outcome", "retryAfterMs", "observed"]);
-    const { outcome, retryAfterMs, observed } = feedback;
-    const fields: Report = {};
-    if (outcome !== undefined) {
-      if (!["ok", "failed", "throttled"].includes(outcome)) {
-        throw invalid("outcome", outcome, "ok, failed or throttled");
-      }
-      fields.outcome = outcome;
+/** Validates feedback and returns its request fields, without those that are unset. */
+export function feedbackFields(cluster: Cluster, feedback: Feedback): Report {
+  checkOptions(feedback, ["outcome", "retryAfterMs", "observed"]);
+  const { outcome, retryAfterMs, observed } = feedback;
+  const fields: Report = {};
+  if (outcome !== undefined) {
+    if (!["ok", "failed", "throttled"].includes(outcome)) {
+      throw invalid("outcome", outcome, "ok, failed or throttled");
     }
-    if (retryAfterMs !== undefined) fields.retry_after_ms = checkDuration("retryAfterMs", retryAfterMs, 0);
-    if (observed !== undefined) {
-      if (!isObject(observed))
-        throw invalid("observed", observed, "{ name: { remaining, limit, reset_ms } }");
-      fields.observed = Object.fromEntries(
-        Object.entries(observed).map(([name, each]) => [name, this.#observation(name, each)]),
-      );
-    }
-    return fields;
+    fields.outcome = outcome;
   }
-
-  /** An invalid optional field is only a warning, because 0.2.0 ignored all but `remaining`. */
-  #observation(name: string, given: Observation): Observation {
-    const checked: Observation = { remaining: checkInteger(`observed.${name}.remaining`, given?.remaining) };
-    for (const [field, min, max] of OPTIONAL) {
-      const value = given[field];
-      if (value === undefined) continue;
-      if (Number.isInteger(value) && value >= min && value <= max) checked[field] = value;
-      else
-        this.cluster.warnOnce(
-          `ignoring observed.${name}.${field}: expected an integer from ${min} to ${max}.`,
-        );
-    }
-    return checked;
+  if (retryAfterMs !== undefined) fields.retry_after_ms = checkDuration("retryAfterMs", retryAfterMs, 0);
+  if (observed !== undefined) {
+    if (!isObject(observed)) throw invalid("observed", observed, "{ name: { remaining, limit, reset_ms } }");
+    fields.observed = Object.fromEntries(
+      Object.entries(observed).map(([name, each]) => [name, checkObservation(cluster, name, each)]),
+    );
   }
+  return fields;
+}
 
-  /** Sends an extend or a release. If the server does not know `limit` and `reset_ms`, repeats it without. */
-  async send(
-    id: string,
-    action: "extend" | "release",
-    report: Report,
-    options: RetryOptions,
-  ): Promise<Reply> {
-    const { observed } = report;
-    const send = (body: Report) => this.cluster.call(leaseCall(id, action, body), options);
-    if (!observed) return send(report);
-    if (now() >= this.#omitUntil) {
-      try {
-        return await send(report);
-      } catch (error) {
-        if (!OPTIONAL.some(([field]) => isUnknownField(error, field))) throw error;
-        this.#omitUntil = now() + OMIT_MS;
-      }
-    }
-    const entries = Object.entries(observed).map(([name, { remaining }]) => [name, { remaining }]);
-    return send({ ...report, observed: Object.fromEntries(entries) });
+/** An invalid optional field is only a warning, because it comes from a header that the provider may omit. */
+function checkObservation(cluster: Cluster, name: string, given: Observation): Observation {
+  const checked: Observation = { remaining: checkInteger(`observed.${name}.remaining`, given?.remaining) };
+  for (const [field, min, max] of OPTIONAL) {
+    const value = given[field];
+    if (value === undefined) continue;
+    if (Number.isInteger(value) && value >= min && value <= max) checked[field] = value;
+    else cluster.warnOnce(`ignoring observed.${name}.${field}: expected an integer from ${min} to ${max}.`);
   }
+  return checked;
 }

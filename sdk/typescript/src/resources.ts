@@ -38,7 +38,7 @@ export class Resources {
    * inheritance, except for the values that you have edited.
    */
   async put(name: string, resource: Definition, options: PutOptions = {}): Promise<ResourceView> {
-    const reply = await put(this.#cluster, name, resource, options, resourceCall, Boolean(resource?.plan));
+    const reply = await put(this.#cluster, name, resource, options, resourceCall);
     return this.#changed(name, reply, options);
   }
 

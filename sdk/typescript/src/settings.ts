@@ -11,21 +11,12 @@ const URLS_MAX = 64;
 const KEY_FILE_MAX = 16 << 10;
 const CA_FILE_MAX = 4 << 20;
 /** Well below the 60 s for which the server retains an idempotency key. */
-const PATIENCE_MS = 20_000;
-const OPTIONS = "url apiKey ca retryTimeoutMs patienceMs onUnavailable backgroundRelease logger".split(" ");
-
-/** Reads `retryTimeoutMs`, or else its older name. */
-export function retryTimeoutOf(
-  options: Pick<ClientOptions, "retryTimeoutMs" | "patienceMs">,
-  defaultMs: number,
-): number {
-  const name = options.retryTimeoutMs == null ? "patienceMs" : "retryTimeoutMs";
-  return checkDuration(name, options[name] ?? defaultMs, 1);
-}
+const RETRY_TIMEOUT_MS = 20_000;
+const OPTIONS = "url apiKey ca retryTimeoutMs onUnavailable backgroundRelease logger".split(" ");
 
 export class Settings {
   readonly urls: readonly string[];
-  readonly patienceMs: number;
+  readonly retryTimeoutMs: number;
   readonly onUnavailable: OnUnavailable;
   readonly backgroundRelease: boolean;
   readonly logger: { warn(message: string): void };
@@ -40,7 +31,7 @@ export class Settings {
     if (typeof (ca ?? "") !== "string") throw new ConfigurationError("Invalid ca: expected a file path.");
 
     this.urls = parseUrls(options.url ?? variable("RATEQUEUE_URL"), ca !== undefined);
-    this.patienceMs = retryTimeoutOf(options, PATIENCE_MS);
+    this.retryTimeoutMs = checkDuration("retryTimeoutMs", options.retryTimeoutMs ?? RETRY_TIMEOUT_MS, 1);
     this.onUnavailable = checkOnUnavailable(options.onUnavailable ?? "deny");
     this.backgroundRelease = options.backgroundRelease ?? isOn("RATEQUEUE_BACKGROUND_RELEASE");
     if (typeof this.backgroundRelease !== "boolean")

@@ -22,14 +22,7 @@ export class Templates {
    * once and keep their usage.
    */
   async put(name: string, template: Template, options: PutOptions = {}): Promise<TemplateView> {
-    const reply = await put(
-      this.#cluster,
-      name,
-      template,
-      options,
-      templateCall,
-      template?.match === undefined,
-    );
+    const reply = await put(this.#cluster, name, template, options, templateCall);
     return objectOf(reply) as unknown as TemplateView;
   }
 

@@ -35,8 +35,6 @@ export interface ClientOptions {
   ca?: string | undefined;
   /** How long a request is retried while no node completes it. Default: 20 s. */
   retryTimeoutMs?: Duration | undefined;
-  /** The older name of `retryTimeoutMs`, which wins if both are set. */
-  patienceMs?: Duration | undefined;
   /** Default: `deny`. */
   onUnavailable?: OnUnavailable | undefined;
   /**
@@ -76,8 +74,6 @@ export interface TryAcquireOptions {
   onUnavailable?: OnUnavailable | undefined;
   /** Overrides the client's setting. `tryAcquire` defaults to 1 s. */
   retryTimeoutMs?: Duration | undefined;
-  /** The older name of `retryTimeoutMs`, which wins if both are set. */
-  patienceMs?: Duration | undefined;
 }
 
 export interface AcquireOptions extends TryAcquireOptions {
@@ -198,7 +194,7 @@ export interface DefinitionView extends Resource {
   name: string;
   version: number;
   prices?: Record<string, number>;
-  /** The paths of the fields that it does not inherit, such as `limits.rpm.quota`. Needs RateQueue 0.8.0. */
+  /** The paths of the fields that it does not inherit, such as `limits.rpm.quota`. */
   own?: string[];
   /** The template above an override or a nested template. */
   follows?: string;
@@ -214,7 +210,7 @@ export interface TemplateView extends Omit<DefinitionView, "plan">, Pick<Templat
   instances: number;
 }
 
-/** The options of every change of a definition. They need RateQueue 0.8.0. */
+/** The options of every change of a definition. */
 export interface ChangeOptions {
   /** Returns the result or throws the error of the change, without making it. */
   dryRun?: boolean | undefined;
@@ -233,7 +229,7 @@ export interface PatchOptions extends ChangeOptions {
 export interface PutOptions extends PatchOptions {
   /** Requires that the definition does not exist. */
   createOnly?: boolean | undefined;
-  /** Every omitted field but `plan` follows the template, or has its default. Needs RateQueue 0.8.0. */
+  /** Every omitted field but `plan` follows the template, or has its default. */
   replace?: boolean | undefined;
 }
 
@@ -361,7 +357,7 @@ export interface DailyUsage {
   dimensions: Record<string, number>;
   /** Millionths of the currency. Absent without prices. */
   spend?: number;
-  /** The part of `spend` that is estimated. Absent if that is unknown, as in rows from before 0.4.0. */
+  /** The part of `spend` that is estimated. Absent if that is unknown. */
   estimated_spend?: number;
 }
 

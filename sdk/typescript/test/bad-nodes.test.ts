@@ -23,7 +23,7 @@ test("a silent leader is avoided until it is ready", async (t) => {
     else if (++requests && isReady) response.end("{}");
   });
   const follower = await serve(t, (_, response) => response.setHeader("ratequeue-leader", leader).end("{}"));
-  const { rq } = connect(t, [leader, follower], { patienceMs: 1000 });
+  const { rq } = connect(t, [leader, follower], { retryTimeoutMs: 1000 });
   const skip = skipper(t);
   const sendAfter = async (ms: number) => {
     skip(ms);
@@ -38,7 +38,7 @@ test("a silent leader is avoided until it is ready", async (t) => {
 
 test("a stopped cluster costs one wait and one warning, also behind a gateway", async (t) => {
   const gateway = await serve(t, (_, response) => response.writeHead(502).end());
-  const { rq, warnings } = connect(t, [NOWHERE, gateway], { onUnavailable: "allow", patienceMs: 500 });
+  const { rq, warnings } = connect(t, [NOWHERE, gateway], { onUnavailable: "allow", retryTimeoutMs: 500 });
   assert.ok(await isDegraded(rq, "user:0"));
   await assertOpensAtOnce(rq, "user:1");
   assert.equal(warnings.length, 1);
@@ -67,7 +67,7 @@ test("slow new connections do not turn a lost region into an outage of all names
     if (url === "/healthz") checks++;
     if (!url?.includes("/far/")) response.end("{}");
   });
-  const options = { onUnavailable: "allow", patienceMs: 60_000 } as const;
+  const options = { onUnavailable: "allow", retryTimeoutMs: 60_000 } as const;
   const { rq, warnings } = connect(t, node.replace("127.0.0.1", "localhost"), options);
   await rq.resources.stats("near");
   // Still above 1 s, but with a margin for a busy machine.

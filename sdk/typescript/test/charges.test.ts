@@ -215,7 +215,7 @@ describe("charges", { concurrency: 4 }, () => {
 
   test("the local fallback debits the usage above an estimate", async (t) => {
     const limits = { output: daily("output", 1000) };
-    const { rq } = connect(t, NOWHERE, { patienceMs: 100, onUnavailable: { local: 1, limits } });
+    const { rq } = connect(t, NOWHERE, { retryTimeoutMs: 100, onUnavailable: { local: 1, limits } });
     const provider = await account("local", { output: 450 });
     await openai(rq.fetch("local"), provider.url).chat.completions.create(chat);
     await setImmediate();

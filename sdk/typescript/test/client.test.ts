@@ -161,7 +161,10 @@ describe("client", { concurrency: 4 }, () => {
       assert.throws(() => new api.RateQueue(options), isClean);
     }
     assert.doesNotMatch(inspect(new api.RateQueue({ url, apiKey: "secret" }), { depth: 9 }), /secret/);
-    await assert.rejects(rq.tryAcquire("r", { patienceMs: 100 }), /Cannot connect to http:\/\/127.0.0.1:1/);
+    await assert.rejects(
+      rq.tryAcquire("r", { retryTimeoutMs: 100 }),
+      /Cannot connect to http:\/\/127.0.0.1:1/,
+    );
   });
 
   test("the delay of too-many-requests is honored", async (t) => {

@@ -2,11 +2,10 @@
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
-import { text } from "node:stream/consumers";
 import { type TestContext, test } from "node:test";
 import { type ChangeOptions, type Definition, presets, type RateQueue } from "../src/index.js";
 import { allowedWaitMs, waitLeftMs } from "../src/waits.js";
-import { connect, gateway, ONE_SLOT, serve, startNode } from "./harness.js";
+import { connect, gateway, ONE_SLOT, startCluster, startNode } from "./harness.js";
 
 const NO_TIMEOUT_MS = 2_678_400_000;
 const node = await startNode();
@@ -126,17 +125,14 @@ test("the server judges money", async (t) => {
   assert.equal((await rq.resources.setUsage(tenant, { cap: 3_000_000 })).limits.cap?.used, 3_000_000);
 });
 
-test("a preset with a plan has no older form", async (t) => {
-  const bodies: Definition[] = [];
-  const url = await serve(t, async (request, response) => {
-    if (request.method === "PUT") bodies.push(JSON.parse(await text(request)));
-    response.writeHead(503).end(JSON.stringify({ code: "feature-not-enabled" }));
-  });
-  const { rq } = connect(t, url, { retryTimeoutMs: 300 });
-  const rejected = { name: "Unavailable", code: "feature-not-enabled" };
-  await assert.rejects(rq.templates.put("pro", presets.openai()), rejected);
-  await assert.rejects(rq.resources.put("r", { ...presets.openai({ rpm: 5 }), plan: "pro" }), rejected);
-  assert.ok(bodies.every((body) => body.feedback?.adaptive));
+test("during a rolling upgrade, a preset works and a plan is unavailable", async (t) => {
+  const [held] = await startCluster({ eu: [1] }, ["--feature-level-max", "9"]);
+  assert.ok(held);
+  const preset = presets.openai({ rpm: 5 });
+  assert.equal((await connect(t, held.url).rq.resources.put("r", preset)).feedback?.adaptive, true);
+  const { rq } = connect(t, held.url, { retryTimeoutMs: 1000 });
+  const rejected = { name: "Unavailable", code: "feature-not-enabled", noEffect: true };
+  await assert.rejects(rq.templates.put("pro", preset), rejected);
 });
 
 test("a new queue position without a timeout has the largest wait", () => {

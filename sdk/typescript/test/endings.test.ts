@@ -21,7 +21,7 @@ async function setUp(t: TestContext, name: string) {
     prices,
     usage_days: 2,
   });
-  const gateway = { isDown: false, isOlder: false, releases: [] as unknown[], rejected: [] as string[] };
+  const gateway = { isDown: false, releases: [] as unknown[], rejected: [] as string[] };
   const front = await serve(t, async (request, response) => {
     const { method = "", url: path = "" } = request;
     const body = await text(request);
@@ -29,9 +29,6 @@ async function setUp(t: TestContext, name: string) {
       gateway.rejected.push(body);
       return void response.writeHead(502).end();
     }
-    const field = gateway.isOlder && /"(unused|estimated)":/.exec(body)?.[1];
-    const problem = { code: "bad-request", detail: `unknown field \`${field}\`` };
-    if (field) return void response.writeHead(400).end(JSON.stringify(problem));
     if (path.endsWith("release")) gateway.releases.push(JSON.parse(body));
     const headers = request.headers as Record<string, string>;
     const reply = await fetch(url + path, { method, body: body || null, headers });
@@ -140,15 +137,6 @@ test("a process exits during an outage, and logs its bill once", async (t) => {
     assert.equal(stderr.split(LOST).length, 2, stderr);
   });
   await Promise.all(exits);
-});
-
-test("an older server gets every amount in the form that it knows", async (t) => {
-  const { rq, gateway, bill, warnings } = await setUp(t, "older");
-  gateway.isOlder = true;
-  await (await rq.acquire("older", { load })).release({ billed: { cache_write: 20, cache_write_1h: 30 } });
-  assert.deepEqual(gateway.releases, [{ billed: { cache_write: 50 } }]);
-  await (await rq.fetch("older")(await streaming(t, delta(20)), POST)).body?.cancel();
-  assert.deepEqual([(await bill()).spend, warnings], [1100 + 3010, []]);
 });
 
 test("a stream without usage warns if it is charged to a budget", async (t) => {

@@ -55,7 +55,7 @@ describe("fetch", { concurrency: 4 }, () => {
     });
 
     test(`${sdk}: an unavailable cluster is not retried`, async (t) => {
-      const fetch = t.mock.fn(connect(t, NOWHERE, { patienceMs: 100 }).rq.fetch("r"));
+      const fetch = t.mock.fn(connect(t, NOWHERE, { retryTimeoutMs: 100 }).rq.fetch("r"));
       const expected = sdk.startsWith("ai") ? Unavailable : { status: 503, message: /Cannot connect/ };
       await assert.rejects(generate(fetch, NOWHERE, false), expected);
       assert.equal(fetch.mock.callCount(), 1);

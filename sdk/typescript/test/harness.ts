@@ -81,13 +81,9 @@ export function start(command: string, args: string[]): { child: ChildProcess; o
 
 const URL_PATTERN = /https?:\/\/127\.0\.0\.1:\d+(?=\D)/;
 
-export function startNode(...args: string[]) {
-  return startNodeOf(BINARY, ...args);
-}
-
-export async function startNodeOf(binary: string, ...args: string[]) {
+export async function startNode(...args: string[]) {
   const data = mkdtempSync(join(scratch, "node-"));
-  const node = start(binary, ["dev", "--http", "127.0.0.1:0", "--data", data, ...args]);
+  const node = start(BINARY, ["dev", "--http", "127.0.0.1:0", "--data", data, ...args]);
   const url = await until(() => URL_PATTERN.exec(node.output())?.[0]);
   return { ...node, url };
 }

@@ -1,16 +1,11 @@
 /** `max_tokens` against limits whose window is above a minute. */
 
 import assert from "node:assert/strict";
-import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import type { FetchOptions, Limit, RateQueue, Resource } from "../src/index.js";
-import { connect, kill, NOWHERE, serve, startCluster, startNode, until, usedWhenIdle } from "./harness.js";
+import { connect, kill, NOWHERE, startNode, until, usedWhenIdle } from "./harness.js";
 
-const [{ url }, [levelFive]] = await Promise.all([
-  startNode(),
-  startCluster({ eu: [1] }, ["--feature-level-max", "5"]),
-]);
-assert.ok(levelFive);
+const { url } = await startNode();
 
 const day: Limit = { kind: "rate", quota: 20_000, window_ms: 86_400_000 };
 const MIRROR: Resource = {
@@ -72,21 +67,4 @@ test("only the minute keeps the charge on arrival", async (t) => {
   await rq.resources.put("mirror", MIRROR);
   await ask(rq, "mirror", { fetch: openai });
   assert.deepEqual(await usedWhenIdle(rq, "mirror"), { day: 50, minute: 2000 });
-});
-
-test("an older server counts the real usage in all windows", async (t) => {
-  const released = await serve(t, async (request, response) => {
-    const body = await text(request);
-    const problem = { code: "bad-request", detail: "unknown field `counted_window_ms`" };
-    if (body.includes("counted_window_ms")) return void response.writeHead(400).end(JSON.stringify(problem));
-    const init = { method: request.method ?? "GET", headers: { "content-type": "application/json" } };
-    const reply = await fetch(`${url}${request.url}`, { ...init, body: body || null });
-    response.writeHead(reply.status).end(await reply.text());
-  });
-  for (const server of [released, levelFive.url]) {
-    const { rq, warnings } = connect(t, server);
-    await rq.resources.put("older", MIRROR);
-    await ask(rq, "older", { fetch: openai });
-    assert.deepEqual([await usedWhenIdle(rq, "older"), warnings], [{ day: 50, minute: 50 }, []]);
-  }
 });

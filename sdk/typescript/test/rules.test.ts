@@ -88,7 +88,7 @@ async function play(t: TestContext, row: Row, host: string): Promise<void> {
   const nodes = new Nodes(row);
   const names = (["a", "b", "c"] as const).filter((n) => n === "a" || row[n] || row.down?.includes(n));
   const urls = await Promise.all(names.map((name) => nodes.listen(t, name, host)));
-  const { rq } = connect(t, urls, { patienceMs: 2000 });
+  const { rq } = connect(t, urls, { retryTimeoutMs: 2000 });
   const seen: Record<string, unknown> = {};
   try {
     await rq.acquire("r", { timeoutMs: row.wait_ms ?? 0, ttlMs: row.ttl_ms }, async (lease) => {

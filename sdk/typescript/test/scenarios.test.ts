@@ -157,7 +157,7 @@ async function play(t: TestContext, scenario: Scenario, host: string): Promise<v
   const nodes = await serve(t, scenario, host);
   const { patience_ms = 10_000, on_unavailable, api_key } = scenario.client ?? {};
   const { rq } = connect(t, nodes.urls, {
-    patienceMs: patience_ms,
+    retryTimeoutMs: patience_ms,
     onUnavailable: on_unavailable,
     apiKey: api_key,
   });

@@ -232,7 +232,7 @@ describe("pools", () => {
   });
 
   test("the fallback covers pools, lanes and calendar limits", async (t) => {
-    const { rq } = connect(t, NOWHERE, { patienceMs: 100, onUnavailable: { local: 0.5, ...MONTHLY } });
+    const { rq } = connect(t, NOWHERE, { retryTimeoutMs: 100, onUnavailable: { local: 0.5, ...MONTHLY } });
     for (const expected of "ab") {
       await using lease = await rq.acquire(["a", "b"], { lane: "tenant" });
       assert.deepEqual([lease.resource, lease.lane, lease.degraded], [expected, "tenant", true]);

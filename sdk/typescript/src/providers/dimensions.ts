@@ -17,7 +17,7 @@ export function inFormOfLoad(
     const amount = shortName(name) === "input" ? input : shortName(name) === "output" ? output : undefined;
     return amount === undefined || (keepsLoad && amount < (load[name] ?? 0)) ? [] : [[name, amount]];
   });
-  // Unknown dimensions repeat their load, because a 0.1 server would refund them.
+  // An unknown dimension repeats its load, and so keeps its charge.
   return known.length > 0 ? { ...load, ...Object.fromEntries(known) } : undefined;
 }
 
