@@ -4,7 +4,7 @@ import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import { test as base, expect, type Page } from "@playwright/test";
 import { Worker } from "./client.ts";
-import { type Cluster, oneNode } from "./node.ts";
+import { type Cluster, devNode } from "./node.ts";
 
 interface Shared {
   /** One node for all tests of a process, one after the other: a start takes longer than most of them. */
@@ -32,7 +32,7 @@ export const test = base.extend<Fixtures, Shared>({
   cluster: [
     // biome-ignore lint/correctness/noEmptyPattern: the runner reads the names of the fixtures from here.
     async ({}, use) => {
-      const cluster = await oneNode();
+      const cluster = await devNode();
       await use(cluster);
       await cluster.end();
     },

@@ -121,22 +121,12 @@ async function clusterOf(nodes: Node[], data: string): Promise<Cluster> {
   };
 }
 
-async function singleNode(args: string[], env: Record<string, string> = {}): Promise<Cluster> {
+/** A development node, optionally with further flags and environment variables. */
+export async function devNode(flags: string[] = [], env: Record<string, string> = {}): Promise<Cluster> {
   const data = await mkdtemp(join(tmpdir(), "ratequeue-e2e-"));
-  const node = new Node([...args, "--http", "127.0.0.1:0", "--data", data], "", BINARY, env);
+  const node = new Node(["dev", ...flags, "--http", "127.0.0.1:0", "--data", data], "", BINARY, env);
   await node.ready();
   return clusterOf([node], data);
-}
-
-/** A development node with further flags and environment variables. */
-export function devNode(flags: string[], env: Record<string, string> = {}): Promise<Cluster> {
-  return singleNode(["dev", ...flags], env);
-}
-
-/** A single node, optionally held at a feature level. */
-export function oneNode(level?: number): Promise<Cluster> {
-  const held = `node --cluster ../cluster-configs/one-node.toml --id 1 --peer 127.0.0.1:0 --feature-level-max ${level}`;
-  return singleNode(level ? held.split(" ") : ["dev"]);
 }
 
 /** Three nodes, spread over the regions in turn. */

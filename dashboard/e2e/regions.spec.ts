@@ -60,18 +60,16 @@ test("distant regions: rates, round trips, the leader, a broken link and a lost 
       await expect(problems).toBeEmpty();
     });
 
-    await test.step("a node that does not list the links shows its own", async () => {
-      let status = 0;
+    await test.step("a node that rejects the request for the links shows its own", async () => {
+      let isDenied = true;
       await page.route("**/v1/cluster/links", (route) =>
-        status ? route.fulfill({ status }) : route.continue(),
+        isDenied ? route.fulfill({ status: 403 }) : route.continue(),
       );
-      for (status of [403, 404]) {
-        await Promise.all([page.waitForResponse("**/v1/cluster/links"), page.reload()]);
-        await expect(cell(page, 1, 2)).toHaveText(/ms$/);
-        await expect(cell(page, 2, 3)).toHaveText("–");
-        await expect(page.locator(".problem, .banner, dialog")).toHaveCount(0);
-      }
-      status = 0;
+      await Promise.all([page.waitForResponse("**/v1/cluster/links"), page.reload()]);
+      await expect(cell(page, 1, 2)).toHaveText(/ms$/);
+      await expect(cell(page, 2, 3)).toHaveText("–");
+      await expect(page.locator(".problem, .banner, dialog")).toHaveCount(0);
+      isDenied = false;
     });
 
     await test.step("a broken link is named, accessibly and on a narrow screen", async () => {

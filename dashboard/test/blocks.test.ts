@@ -1,6 +1,7 @@
 import { describe, expect, test } from "vitest";
 import type { Head, Lease, Limit, ResourceStats } from "../src/api/types.ts";
 import { behindHead, blocking, briefly, idle, plain, turn, whyWaiting } from "../src/words/blocks.ts";
+import { limitStats, NO_THROUGHPUT } from "./stats.ts";
 
 const LIMITS: Record<string, Limit> = {
   tpm: { kind: "rate", quota: 90_000, window_ms: 60_000 },
@@ -21,18 +22,7 @@ const HEAD: Head = {
 
 function stats(head: Partial<Head> | null, used: Record<string, number> = {}): ResourceStats {
   const limits = Object.fromEntries(
-    Object.entries(LIMITS).map(([name, limit]) => {
-      const now = used[name] ?? 0;
-      return [
-        name,
-        {
-          quota: limit.quota,
-          used: now,
-          remaining: Math.max(0, limit.quota - now),
-          utilization: now / limit.quota,
-        },
-      ];
-    }),
+    Object.entries(LIMITS).map(([name, limit]) => [name, limitStats(limit.quota, used[name] ?? 0)]),
   );
   return {
     queue_depth: head ? 1 : 0,
@@ -40,6 +30,7 @@ function stats(head: Partial<Head> | null, used: Record<string, number> = {}): R
     oldest_wait_ms: 0,
     held: 0,
     limits,
+    throughput: NO_THROUGHPUT,
     head: head ? { ...HEAD, ...head } : null,
   };
 }
@@ -100,13 +91,6 @@ describe("what blocks", () => {
 
   test("nothing, for a moment", () => {
     expect(said(stats({ violated: [] }))).toEqual(["The first request is about to be granted"]);
-  });
-
-  test("the capacity of a token bucket is its burst", () => {
-    const bucket: Record<string, Limit> = {
-      tpm: { ...LIMITS.tpm, burst: 3000, algorithm: "token_bucket" } as Limit,
-    };
-    expect(plain(blocking(stats({}, { tpm: 3000 }), bucket)[0] ?? [])).toContain("3,000 of 3,000 used");
   });
 
   test("nobody waits", () => {

@@ -30,7 +30,7 @@ function stats(name: string, depth: number, endMs: number): StatsRange {
     held: [1],
     granted: [2],
     rejected: [0],
-    utilization: { tpm: [0.5], rpm: [0.9] },
+    quota_utilization: { tpm: [0.5], rpm: [0.9] },
   } as unknown as Series;
   return {
     step_ms: 1000,
@@ -178,7 +178,7 @@ test("new buckets join the old, and a hole does not", () => {
       "wait_p99_ms",
     ];
     const series = Object.fromEntries(names.map((name) => [name, column(...values)])) as unknown as Series;
-    return { stepMs: 1_000, endMs, sinceMs: 0, series: { ...series, utilization: limits } };
+    return { stepMs: 1_000, endMs, sinceMs: 0, series: { ...series, quota_utilization: limits } };
   };
   const joined = join(
     history(3_000, [1, 2, 3], { a: [1, 2, 3] }),
@@ -186,6 +186,6 @@ test("new buckets join the old, and a hole does not", () => {
     3,
   );
   expect(joined?.series.queue_depth).toEqual([3, 4, 5]);
-  expect(joined?.series.utilization).toEqual({ a: [3, 4, 5], b: [null, 6, 7] });
+  expect(joined?.series.quota_utilization).toEqual({ a: [3, 4, 5], b: [null, 6, 7] });
   expect(join(history(3_000, [1], {}), history(9_000, [4], {}), 3)).toBeNull();
 });

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
 import { budgetRanges, entryText, isShadow, rangesToList, remainderWords } from "../src/words/budgets.ts";
+import { limitStats } from "./stats.ts";
 
 const ENTRIES = { budgets: ["tenant:{lane}", "user:root", "all"], shadow_budgets: ["user:{metadata.user}"] };
 
@@ -32,11 +33,7 @@ test("an entry's prefix is decoded", () => {
 test("a remainder is never rounded to zero, and a debt is shown", () => {
   const quota = 1_000_000;
   const words = (cost: string, used: number) =>
-    remainderWords(
-      "spend_per_day",
-      { kind: "rate", quota, cost },
-      { quota, used, remaining: Math.max(0, quota - used), utilization: used / quota },
-    );
+    remainderWords("spend_per_day", { kind: "rate", quota, cost }, limitStats(quota, used));
   expect([999_999, quota, 1_300_000].map((used) => words("spend", used))).toEqual([
     "0.000001 left",
     "0.00 left",

@@ -3,6 +3,7 @@ import type { Resource, ResourceStats } from "../src/api/types.ts";
 import { blocking, plain } from "../src/words/blocks.ts";
 import { preview } from "../src/words/change.ts";
 import { fastWords } from "../src/words/grants.ts";
+import { NO_THROUGHPUT } from "./stats.ts";
 
 const COMMITTED = {
   limits: { tpm: { kind: "rate", quota: 900, window_ms: 60_000, algorithm: "sliding_window" } },
@@ -10,7 +11,7 @@ const COMMITTED = {
 } as unknown as Resource;
 const FAST: Resource = { ...COMMITTED, grants: "fast" };
 
-const stats = (fields: object) => fields as ResourceStats;
+const stats = (fields: object) => ({ throughput: NO_THROUGHPUT, ...fields }) as ResourceStats;
 
 test("describes the blocks and the share of fast grants", () => {
   const busy = stats({ blocks: 2, throughput: { granted_per_s: 40, fast_per_s: 30 } });
@@ -22,7 +23,7 @@ test("describes the blocks and the share of fast grants", () => {
 
 test("reserved units explain a limit that is not used up", () => {
   const head = { violated: ["tpm"], needs: { tpm: 600 }, fits_in_ms: null, fits_at_release: true };
-  const waiting = stats({ head, limits: { tpm: { quota: 900, used: 100, reserved: 400 } } });
+  const waiting = stats({ head, limits: { tpm: { quota: 900, capacity: 900, used: 100, reserved: 400 } } });
   expect(blocking(waiting, FAST.limits).map(plain)).toEqual([
     "`tpm` is full: 100 of 900 used, 600 needed next (400 reserved for fast grants); it waits for nodes to return their blocks",
   ]);

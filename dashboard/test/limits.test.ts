@@ -5,6 +5,7 @@ import { type Edits, type LimitDraft, preview } from "../src/words/change.ts";
 import { queueWords } from "../src/words/limits.ts";
 import { EMPTY_DRAFT, make, nameError, SHAPES } from "../src/words/shapes.ts";
 import { curlPut, python, shellWord } from "../src/words/snippets.ts";
+import { limitStats, NO_THROUGHPUT } from "./stats.ts";
 
 const RESOURCE: Resource = {
   name: "openai",
@@ -24,10 +25,8 @@ const STATS: ResourceStats = {
   queue_load: 2000,
   oldest_wait_ms: 1,
   held: 20,
-  limits: {
-    tpm: { quota: 90_000, used: 89_400, remaining: 600, utilization: 0.99 },
-    slots: { quota: 20, used: 20, remaining: 0, utilization: 1 },
-  },
+  limits: { tpm: limitStats(90_000, 89_400), slots: limitStats(20, 20) },
+  throughput: NO_THROUGHPUT,
   head: {
     id: "eu.1",
     load: 2000,

@@ -65,7 +65,9 @@ test("a limit on an ordinary dimension named spend is shown and edited in units"
 test("a wait for a limit on spend is explained in currency", () => {
   const stats = {
     head: { violated: ["spend_per_minute"], needs: { spend_per_minute: 500_000 } },
-    limits: { spend_per_minute: { quota: cap.quota, used: 2_000_000, remaining: 125_000 } },
+    limits: {
+      spend_per_minute: { quota: cap.quota, capacity: cap.burst, used: 2_000_000, remaining: 125_000 },
+    },
   } as unknown as ResourceStats;
   expect(blocking(stats, { spend_per_minute: cap }).map(plain)).toEqual([
     "The burst of `spend_per_minute` is full: 2.00 of 2.125 used, 0.50 needed next",

@@ -6,19 +6,27 @@ import { draftOf, type Edits, type LimitDraft, preview } from "../src/words/chan
 import { decisionWords } from "../src/words/decisions.ts";
 import { limitWords } from "../src/words/limits.ts";
 import { debitWords, paceWords, resumeWords } from "../src/words/pace.ts";
-import { type Definition, OPEN_QUOTA, presetFallback } from "../src/words/presets.ts";
+import { type Definition, OPEN_QUOTA, plainForm } from "../src/words/presets.ts";
 import { type Draft, EMPTY_DRAFT, make, SHAPES, type Shape } from "../src/words/shapes.ts";
+import { limitStats, NO_THROUGHPUT } from "./stats.ts";
 
 function bucket(quota: number): Limit {
   return { kind: "rate", algorithm: "token_bucket", quota, burst: quota, window_ms: 60_000 };
 }
 
 function usage(more: Partial<LimitStats> = {}): LimitStats {
-  return { quota: 90_000, capacity: 30_000, used: 100, remaining: 0, utilization: 0, ...more };
+  return { ...limitStats(90_000, 100), capacity: 30_000, remaining: 0, ...more };
 }
 
 function stats(tpm: LimitStats): ResourceStats {
-  return { queue_depth: 0, queue_load: 0, oldest_wait_ms: 0, held: 0, limits: { tpm } };
+  return {
+    queue_depth: 0,
+    queue_load: 0,
+    oldest_wait_ms: 0,
+    held: 0,
+    limits: { tpm },
+    throughput: NO_THROUGHPUT,
+  };
 }
 
 function resource(tpm: Limit, adaptive = true): Resource {
@@ -42,8 +50,10 @@ function form(id: string, draft: Partial<Draft>) {
   return make(SHAPES.find((shape) => shape.id === id) as Shape, { ...EMPTY_DRAFT, name: "a", ...draft });
 }
 
-test.each(fallback_cases)("the preset fallback: $name", ({ resource, fallback }) => {
-  expect(presetFallback(resource as unknown as Definition)).toEqual(fallback);
+test.each(fallback_cases)("the plain form of a preset: $name", ({ resource, fallback }) => {
+  expect(plainForm(resource as unknown as Definition)).toEqual(
+    fallback === "needs_upgrade" ? "needs_quotas" : fallback,
+  );
 });
 
 test("an open quota is shown as a number only if the resource is not adaptive", () => {

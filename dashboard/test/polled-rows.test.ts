@@ -12,7 +12,7 @@ const NOW = NOW_S * 1_000;
 function poll(names: string[], endMs: number, seconds = 70): StatsRange {
   const each = (value: number): number[] => Array(seconds).fill(value);
   const counts = { granted: each(2), rejected: each(1), timed_out: each(1) };
-  const series = { group: "us", queue_depth: each(0), held: each(0), utilization: {}, ...counts };
+  const series = { group: "us", queue_depth: each(0), held: each(0), ...counts };
   const total = series as unknown as Series;
   const resources = Object.fromEntries(names.map((name) => [name, total]));
   return { step_ms: 1_000, end_ms: endMs, since_ms: 0, index: { us: 1 }, resources, total };

@@ -49,7 +49,7 @@ test("a ceiling and a reserve explain a limit that is not used up", () => {
   const explain = (violated: string, remaining = 0) => {
     const stats = {
       head: head(violated),
-      limits: { tpm: { quota: 900, used: 900 - remaining, remaining } },
+      limits: { tpm: { quota: 900, capacity: 900, used: 900 - remaining, remaining } },
     } as unknown as ResourceStats;
     return blocking(stats, RESOURCE.limits, RESOURCE.lanes).map(plain);
   };

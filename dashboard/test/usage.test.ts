@@ -4,20 +4,19 @@ import { Board } from "../src/live/board.ts";
 import { alerts, blocking, cappedLanes, plain, whyDeferred, whyWaiting } from "../src/words/blocks.ts";
 import { laneRows } from "../src/words/lanes.ts";
 import { burstWords, quotaUse } from "../src/words/usage.ts";
+import { limitStats } from "./stats.ts";
 
 const RPM: Limit = { kind: "rate", algorithm: "token_bucket", quota: 500, window_ms: 60_000, burst: 8 };
-const NOW: LimitStats = { quota: 500, capacity: 8, used: 0, remaining: 8, utilization: 0 };
+const NOW: LimitStats = { ...limitStats(500, 0), capacity: 8, remaining: 8 };
 const HEAD = { id: "head", violated: ["rpm"], needs: { rpm: 1 }, fits_in_ms: 2_000 } as unknown as Head;
 
 const waiter = (id: string, lane: string, ...blocked_by: string[]) => ({ id, lane, blocked_by }) as Lease;
 
 test("a gauge shows the last window against the quota, and the burst beside it", () => {
   const now = { ...NOW, quota_used: 200 };
-  expect(quotaUse(now, RPM)).toEqual({ used: 200, most: 500 });
-  expect(quotaUse({ ...now, pace: 400 }, RPM)).toEqual({ used: 200, most: 400 });
+  expect(quotaUse(now)).toEqual({ used: 200, most: 500 });
+  expect(quotaUse({ ...now, pace: 400 })).toEqual({ used: 200, most: 400 });
   expect(burstWords("rpm", RPM, now)).toBe("8 of a burst of 8 can be granted now.");
-  // An older server reports only the burst.
-  expect([quotaUse(NOW, RPM), burstWords("rpm", RPM, NOW)]).toEqual([{ used: 0, most: 8 }, ""]);
 });
 
 test("a small bucket that blocks is not mistaken for its quota", () => {

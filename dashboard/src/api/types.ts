@@ -28,12 +28,12 @@ export type Template = Resource & Pick<Schemas["TemplateView"], "match" | "insta
 export type PrefixTemplate = Template & { match: string };
 export type TemplateStats = Schemas["TemplateStats"];
 export type InstanceStats = Schemas["InstanceStats"];
-export type LimitStats = With<Schemas["LimitStats"], { capacity?: number | undefined; pace_cause?: string }>;
-export type Head = Schemas["QueueHead"];
-export type ResourceStats = With<
-  Schemas["ResourceStats"],
-  { limits: Record<string, LimitStats>; throughput?: Schemas["Throughput"] }
+export type LimitStats = With<
+  Schemas["LimitStats"],
+  { capacity: number; quota_used: number; quota_utilization: number; pace_cause?: string }
 >;
+export type Head = Schemas["QueueHead"];
+export type ResourceStats = With<Schemas["ResourceStats"], { limits: Record<string, LimitStats> }>;
 export type Lease = Schemas["Lease"];
 export type DailyUsage = Schemas["DailyUsage"];
 export type KeyView = Schemas["KeyView"];

@@ -5,7 +5,6 @@
 import type { Head, LogEvent, Pause, Resource, ResourceStats, Series, StatsRange } from "../api/types.ts";
 import { budgetMatcher } from "../words/budgets.ts";
 import { textOf } from "../words/names.ts";
-import { fullness, fullnessSeries } from "../words/usage.ts";
 import { clock } from "./clock.ts";
 import { LastMinute } from "./recent.ts";
 import { Ring } from "./ring.ts";
@@ -120,7 +119,7 @@ export class Row {
     this.depth ??= stats.queue_depth;
     this.held ??= stats.held;
     this.paused = stats.paused ?? null;
-    const limits = Object.entries(stats.limits).map(([name, now]) => [name, [fullness(now)]]);
+    const limits = Object.entries(stats.limits).map(([name, now]) => [name, [now.quota_utilization]]);
     this.utilization = fullestOf(Object.fromEntries(limits));
   }
 
@@ -427,7 +426,7 @@ function isActive(series: Series): boolean {
 
 /** Returns true if the usage of a limit rose, which is the only sign that a budget was charged. */
 function isCharged(series: Series): boolean {
-  return Object.values(fullnessSeries(series)).some((column) =>
+  return Object.values(series.quota_utilization ?? {}).some((column) =>
     column.some((share, i) => share !== null && share > (column[i - 1] ?? share)),
   );
 }
@@ -460,7 +459,7 @@ function takeSeries(row: Row, series: Series, endMs: number, endSecond: number, 
   const rejected = series.rejected.map((all, i) => (all ?? 0) - (series.timed_out?.[i] ?? 0));
   row.recent.rejected.fill(endSecond, rejected);
   if (first) row.ring.fill(endSecond, series.queue_depth, series.granted);
-  row.utilization = fullestOf(fullnessSeries(series)) ?? row.utilization;
+  row.utilization = fullestOf(series.quota_utilization ?? {}) ?? row.utilization;
 }
 
 function fullestOf(utilization: Record<string, (number | null)[]>): Row["utilization"] {

@@ -70,7 +70,7 @@ export function join(old: History, fresh: History, length: number): History | nu
   const series = { ...fresh.series };
   for (const name of COLUMNS)
     series[name] = joinColumn(old.series[name] ?? [], fresh.series[name] ?? [], length);
-  for (const field of ["utilization", "quota_utilization", "quota_used"] as const) {
+  for (const field of ["quota_utilization", "quota_used"] as const) {
     const limits = Object.entries(fresh.series[field] ?? {}).map(([name, column]) => {
       // A newly added limit has no history.
       const before = old.series[field]?.[name] ?? old.series.queue_depth.map(() => null);

@@ -25,12 +25,6 @@ const STATS_PER_POLL = 3;
 /** The log entries to search for rejections from before the stream started. */
 const LOOK_BACK = 16_384;
 
-/** Maps the error for a route that an older node lacks to null. */
-function unsupported(error: unknown): null {
-  if (error instanceof ApiError && error.problem.code === "not-found") return null;
-  throw error;
-}
-
 export class Overview {
   readonly board = new Board();
   readonly link = signal<Link>({ state: "connecting" });
@@ -123,11 +117,9 @@ export class Overview {
     let cursor: string | null = null;
     do {
       const path: string = `/v1/templates${query({ limit: PAGE, cursor })}`;
-      const page: Page<Template> | null = await get<Page<Template>>(path, this.#stop.signal).catch(
-        unsupported,
-      );
-      templates.push(...(page?.items ?? []).filter(hasPrefix));
-      cursor = page?.next_cursor ?? null;
+      const page: Page<Template> = await get(path, this.#stop.signal);
+      templates.push(...page.items.filter(hasPrefix));
+      cursor = page.next_cursor;
     } while (cursor);
     const copied = templates.filter((template) => template.regional_copies);
     this.board.setPrefixes(new Set(templates.map(startOf)), new Set(copied.map(startOf)));
@@ -170,8 +162,7 @@ export class Overview {
       region: this.region,
       after_ms: afterMs,
     })}`;
-    const stats = await get<StatsRange>(path, this.#stop.signal).catch(unsupported);
-    if (!stats) return;
+    const stats = await get<StatsRange>(path, this.#stop.signal);
     clock.note(stats.end_ms);
     this.#seriesEnd = stats.end_ms;
     this.board.take(stats, true);

@@ -43,7 +43,7 @@ export function usePolled<T>(
   return state;
 }
 
-/** Polls a list, which is empty if the node lacks the route or rejects the request. */
+/** Polls a list, which is empty if the node rejects the request, as for a key without the scope. */
 export function useOptionalList<T>(path: string, everyMs = POLL_MS): T[] {
   const read = async (signal: AbortSignal) => {
     try {

@@ -187,7 +187,7 @@ export class ResourceModel {
       ]);
       batch(() => {
         this.snapshot.value = { stats: now, waiting, held, readAt: Date.now() };
-        if (now.held || now.queue_depth || now.throughput?.granted_per_s) this.hasLeases.value = true;
+        if (now.held || now.queue_depth || now.throughput.granted_per_s) this.hasLeases.value = true;
         this.error.value = null;
       });
       changed();

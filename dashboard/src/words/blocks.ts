@@ -42,19 +42,8 @@ function names(limits: string[]): Sentence {
   });
 }
 
-/**
- * Returns the largest load that a limit admits at once. It is derived if an older server does not report it.
- */
-export function capacity(stats: LimitStats, limit: Limit | undefined): number {
-  return (
-    stats.capacity ??
-    (limit?.algorithm === "token_bucket" ? (limit.burst ?? limit.quota) : limit?.quota) ??
-    stats.quota
-  );
-}
-
 function rateSentence(name: string, head: Head, stats: LimitStats, limit: Limit | undefined): Sentence {
-  const [most, units] = [capacity(stats, limit), unitsOf(name, limit)];
+  const [most, units] = [stats.capacity, unitsOf(name, limit)];
   const need = head.needs[name] ?? 0;
   const said = `: ${units(stats.used)} of ${units(most)} used, ${units(need)} needed next`;
   // The headroom and the even spacing of grants can keep a part of the window unavailable.
@@ -71,7 +60,7 @@ function concurrencySentence(
   stats: LimitStats,
   limit: Limit | undefined,
 ): Sentence {
-  const [most, units] = [capacity(stats, limit), unitsOf(name, limit)];
+  const [most, units] = [stats.capacity, unitsOf(name, limit)];
   const need = head.needs[name] ?? 1;
   const said = `: ${units(stats.used)} of ${units(most)} held`;
   return [code(name), " is full", said, need > 1 ? `, ${units(need)} needed next` : ""];
@@ -126,7 +115,7 @@ export function blocking(
     const limit = limits[name];
     const now = stats.limits[name];
     if (!now || isUnknown(now)) return [code(name), " blocks the first request"];
-    const most = capacity(now, limit);
+    const most = now.capacity;
     const reserves = reserved(lanes, name);
     if (reserves > 0 && now.remaining >= (head.needs[name] ?? 1)) {
       return ["Other lanes reserve the rest of ", code(name), `: ${count(now.used)} of ${count(most)} used`];
@@ -200,9 +189,7 @@ export function idle(
   settings?: Pick<Resource, "budgets" | "queue">,
 ): Sentence {
   const full = Object.entries(stats.limits)
-    .filter(
-      ([name, now]) => now.used >= capacity(now, limits[name]) || (now.remaining === 0 && !now.reserved),
-    )
+    .filter(([, now]) => now.used >= now.capacity || (now.remaining === 0 && !now.reserved))
     .map(([name]) => name);
   const left = Object.entries(stats.limits).flatMap(([name, now]) =>
     isSpend(name, limits[name]) ? [now.remaining] : [],

@@ -2,7 +2,6 @@
 // that changed, so it cannot drop lanes or any other setting that the form does not show.
 
 import type { Algorithm, Grants, Limit, Period, Resource, ResourceStats } from "../api/types.ts";
-import { capacity } from "./blocks.ts";
 import { grantsOf } from "./grants.ts";
 import { exactDuration, parseAmount, parseDuration, parseMoney } from "./input.ts";
 import { costOf, costWords, isOpen, limitWords } from "./limits.ts";
@@ -127,7 +126,8 @@ function effect(name: string, next: Limit, stats: ResourceStats | null): string 
   // The pace may stay below the new quota.
   if (!now || now.pace !== undefined || next.quota >= OPEN_QUOTA) return "";
   const units = unitsOf(name, next);
-  const free = capacity({ ...now, capacity: undefined }, next) - now.used;
+  const capacity = next.algorithm === "token_bucket" ? (next.burst ?? next.quota) : next.quota;
+  const free = capacity - now.used;
   if (free < 0) {
     if (next.period) return ` ${units(now.used)} are used: nothing is granted until the reset.`;
     const how = next.kind === "concurrency" ? "released" : "refilled";

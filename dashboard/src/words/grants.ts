@@ -19,7 +19,7 @@ export function fastWords(resource: Resource, { blocks = 0, throughput }: Resour
   if (blocks === 0 && budgets.length + shadow_budgets.length + Object.keys(prices).length > 0)
     return "Fast grants have no effect: a resource with budgets or prices commits every grant.";
   const held = blocks === 0 ? "No blocks are reserved" : `${plural(blocks, "block")} reserved`;
-  if (!throughput?.granted_per_s) return `${held}; no recent grants.`;
+  if (!throughput.granted_per_s) return `${held}; no recent grants.`;
   const fast = throughput.fast_per_s ?? 0;
   const share = percent(Math.min(1, fast / throughput.granted_per_s));
   return `${held}; ${share} of recent grants were fast (${rate(fast)}).`;

@@ -1,5 +1,5 @@
 // The provider presets, from the data that the CLI and the clients use too. sdk/conformance/presets.md
-// specifies the expansion and the fallback.
+// specifies the expansion and the plain form.
 
 import { open_quota, presets } from "../../../sdk/conformance/presets.json";
 import type { Feedback, Limit } from "../api/types.ts";
@@ -55,7 +55,7 @@ function matchingLimits(preset: Preset, { limits }: Definition): [string, Limit]
 }
 
 /** Returns the form of a preset that is not adaptive, or null if the definition is no adaptive preset. */
-export function presetFallback<T extends Definition>(definition: T): T | "needs_upgrade" | null {
+export function plainForm<T extends Definition>(definition: T): T | "needs_quotas" | null {
   const { adaptive, ...feedback } = definition.feedback ?? {};
   const [best] = Object.values(PRESETS)
     .map((preset) => ({ preset, matching: matchingLimits(preset, definition) }))
@@ -66,7 +66,7 @@ export function presetFallback<T extends Definition>(definition: T): T | "needs_
     );
   if (!adaptive || !best?.matching.length) return null;
   const { preset, matching } = best;
-  if (matching.every(([, limit]) => limit.quota >= OPEN_QUOTA)) return "needs_upgrade";
+  if (matching.every(([, limit]) => limit.quota >= OPEN_QUOTA)) return "needs_quotas";
 
   const limits = { ...definition.limits };
   for (const [name, limit] of matching) {
@@ -76,7 +76,7 @@ export function presetFallback<T extends Definition>(definition: T): T | "needs_
   if (feedback.headroom_percent === preset.settings.feedback.headroom_percent) {
     feedback.headroom_percent = preset.fallback.headroom_percent;
   }
-  const fallback = { ...definition, limits, feedback };
-  if (fallback.usage_days === preset.settings.usage_days) delete fallback.usage_days;
-  return fallback;
+  const plain = { ...definition, limits, feedback };
+  if (plain.usage_days === preset.settings.usage_days) delete plain.usage_days;
+  return plain;
 }

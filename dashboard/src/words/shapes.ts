@@ -5,7 +5,7 @@ import { canHaveCopies } from "./copies.ts";
 import { parseAmount, parseDuration, parseMoney, parsePrice } from "./input.ts";
 import { PERIODS } from "./limits.ts";
 import { isEncoded, nameOf } from "./names.ts";
-import { PRESETS, type Preset, presetFallback, presetLimits } from "./presets.ts";
+import { PRESETS, type Preset, plainForm, presetLimits } from "./presets.ts";
 
 export interface ShapeField {
   key: string;
@@ -258,14 +258,13 @@ export function make(shape: Shape, draft: Draft): Made {
     body.feedback = { ...body.feedback, adaptive: true };
   } else {
     // The bursts of a preset are safe only under a pace. Its daily usage is kept.
-    const fallback = presetFallback(body);
-    if (fallback === "needs_upgrade") errors[shape.fields[0]?.key ?? ""] ??= "Set at least one quota.";
-    else body = { ...body, ...fallback };
+    const plain = plainForm(body);
+    if (plain === "needs_quotas") errors[shape.fields[0]?.key ?? ""] ??= "Set at least one quota.";
+    else body = { ...body, ...plain };
   }
   if (draft.placement) body.placement = draft.placement;
   if (!shape.isBudget) {
     body = { ...body, ...accountingOf(shape, draft, errors) };
-    // A cluster below the feature level of fast grants may reject the field, so the default is left out.
     if (draft.grants === "fast") body.grants = draft.grants;
     if (draft.maxWait.trim()) {
       const wait = parseDuration(draft.maxWait);

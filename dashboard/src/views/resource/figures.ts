@@ -7,7 +7,6 @@ import type { ColorName } from "../../ui/palette.ts";
 import { compact, duration, percent, rate } from "../../words/format.ts";
 import { isSpend, roundedMoney } from "../../words/money.ts";
 import { mainLimit } from "../../words/spending.ts";
-import { fullnessSeries } from "../../words/usage.ts";
 
 type Figure = Omit<ChartProps, "times" | "gaps" | "onZoom">;
 
@@ -18,7 +17,9 @@ const filled = (...args: Parameters<typeof line>): Line => ({ ...line(...args), 
 const wide = (...args: Parameters<typeof line>): Line => ({ ...line(...args), wide: true });
 
 function utilization(timeline: Timeline): Figure {
-  const limits = Object.entries(fullnessSeries(timeline.history.series)).sort(([a], [b]) => (a < b ? -1 : 1));
+  const limits = Object.entries(timeline.history.series.quota_utilization ?? {}).sort(([a], [b]) =>
+    a < b ? -1 : 1,
+  );
   const lines = limits.map(([label, values], i) =>
     line(label, LIMIT_COLORS[i % LIMIT_COLORS.length] ?? "accent", timeline.points(values, "most")),
   );

@@ -22,7 +22,7 @@ function Usage({
   now: LimitStats | undefined;
 }) {
   const units = unitsOf(name, limit);
-  const { used, most } = now ? quotaUse(now, limit) : { used: undefined, most: limit.quota };
+  const { used, most } = now ? quotaUse(now) : { used: undefined, most: limit.quota };
   if (now ? isUnknown(now) : open) {
     return (
       <div class="limit-use">

@@ -10,7 +10,6 @@ import { Empty, Figure, Meter, Problem } from "../../ui/parts.tsx";
 import { compact, count } from "../../words/format.ts";
 import { isEncoded, nameOf, textOf } from "../../words/names.ts";
 import { startOf } from "../../words/role.ts";
-import { fullness } from "../../words/usage.ts";
 import { IdleLinks } from "./idle-links.tsx";
 
 /** Each row costs a request, because the time series cover only the busiest resources. */
@@ -34,7 +33,7 @@ async function readPage(prefix: string, cursor: string | undefined, signal: Abor
 
 function InstanceRow({ resource, stats, template }: Instance & { template: string }) {
   const limits = Object.entries(stats?.limits ?? {});
-  const [name, fullest] = limits.sort(([, a], [, b]) => fullness(b) - fullness(a))[0] ?? [];
+  const [name, fullest] = limits.sort(([, a], [, b]) => b.quota_utilization - a.quota_utilization)[0] ?? [];
   return (
     <tr data-instance={resource.name}>
       <td class="main break">
@@ -55,7 +54,7 @@ function InstanceRow({ resource, stats, template }: Instance & { template: strin
       <Figure label="Waiting" warm={Boolean(stats?.queue_depth)} text={compact(stats?.queue_depth)} />
       <Figure label="Held" text={compact(stats?.held)} />
       <td class="bar">
-        <Meter ratio={fullest ? fullness(fullest) : null} label={name ?? ""} />
+        <Meter ratio={fullest?.quota_utilization ?? null} label={name ?? ""} />
       </td>
     </tr>
   );
