@@ -99,7 +99,7 @@ def test_the_local_fallback_enforces_the_pace_of_an_open_quota(client: ratequeue
     with gateway(ratequeue_node.url) as proxy, ratequeue.Client(proxy.url, on_unavailable=ratequeue.local(0.5)) as own:
         for name in ("open-learned", "open-unknown"):
             own.acquire(name, 0).open().release()
-            eventually("the stats are read", lambda name=name: own._core._stats.get(name))
+            eventually("the stats are read", lambda name=name: own._core.stats.get(name))
         proxy.intercept = lambda seen: problem(503, "no-quorum")
         with own.acquire("open-learned", 500, retry_timeout=0.1) as lease, own.try_acquire("open-learned") as second:
             assert (lease.degraded, second) == (True, None)

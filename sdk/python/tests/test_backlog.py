@@ -17,7 +17,9 @@ from test_flows import HELD, WAITING, Played, answer
 from waiting import eventually
 
 import ratequeue
-from ratequeue._core import backlog, descriptors, flows, polls, wire
+from ratequeue._core import backlog, descriptors, polls, wire
+from ratequeue._core.flows import acquiring, waiting
+from ratequeue._core.flows.grants import Attempt
 from ratequeue._core.polls import PollSlots, Waiter
 from ratequeue._core.wire import NoResponse
 from ratequeue._runtime import batch
@@ -30,8 +32,8 @@ QUEUE = {"max_wait_ms": 600_000}
 def few_slots(monkeypatch):
     """Makes a hundred waiters a crowd that is polled every 0.2 s."""
     monkeypatch.setattr(polls, "SLOTS", PollSlots(lambda: 4))
-    monkeypatch.setattr(flows, "PARKED_MANY", 0)
-    monkeypatch.setattr(flows, "PARK_MAX", 0.2)
+    monkeypatch.setattr(waiting, "PARKED_MANY", 0)
+    monkeypatch.setattr(waiting, "PARK_MAX", 0.2)
     monkeypatch.setattr(backlog, "PARK_MAX", 0.2)
 
 
@@ -301,7 +303,7 @@ def failing_among_others(failures, choice="allow"):
         if send.request.headers["idempotency-key"] == "other" or len(played.sent) > 2 * failures:
             return answer(send, HELD)
         other = wire.acquire_request("r", 1, None, 5, None, "other", None)
-        played.run(played.core.open(other, flows.Attempt(), None))
+        played.run(acquiring.acquire(played.core, other, Attempt(), None))
         return NoResponse(send.url, "timed out", unsent=False, timed_out=True)
 
     played = Played(play, choice)
@@ -367,7 +369,9 @@ def test_a_waiter_that_is_dropped_for_its_silence_queues_again(silence, key, tim
 
     played = Played(play)
     with pytest.raises(ratequeue.LeaseLost):
-        played.run(played.core.open(wire.acquire_request("r", 1, timeout, 5, None, key, None), flows.Attempt(), None))
+        played.run(
+            acquiring.acquire(played.core, wire.acquire_request("r", 1, timeout, 5, None, key, None), Attempt(), None)
+        )
     assert len(waits) == positions
     if timeout:
         assert list(waits.values()) == [30_000, pytest.approx(10_000, abs=10)]

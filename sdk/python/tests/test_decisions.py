@@ -20,7 +20,7 @@ import ratequeue.aio
 from ratequeue import _usage
 from ratequeue._core import admin, responses, settings, wire
 from ratequeue._core.clock import including_sleep
-from ratequeue._core.flows import margin
+from ratequeue._core.flows.grants import margin
 from ratequeue._core.nodes import SUBJECTS_MAX, Nodes
 from ratequeue._core.retry import BACKOFF_MAX, attempt_timeout, backoff
 from ratequeue._runtime.pool import IDLE_FOR, ConnectionPool

@@ -14,9 +14,11 @@ import ratequeue
 from ratequeue._core import settings, wire
 from ratequeue._core.effects import Background, Flow, Reply, Send, Sleep
 from ratequeue._core.feedback import Feedback
-from ratequeue._core.flows import Attempt, Core, Grant, margin
+from ratequeue._core.flows import acquiring, grants, releasing, resources
+from ratequeue._core.flows.grants import Attempt, Grant, margin
 from ratequeue._core.responses import LeaseView
 from ratequeue._core.settings import OnUnavailable
+from ratequeue._core.state import Core
 from ratequeue._core.wire import NoResponse, Response
 from ratequeue._lease import LeaseRenewer, LeaseState
 from ratequeue._runtime.runner import Runner
@@ -69,7 +71,7 @@ class Played:
 
     def open(self, resource: str = "r", timeout: Optional[float] = None, retry_timeout: Optional[float] = None) -> Any:
         request = wire.acquire_request(resource, 1, timeout, 5, None, None, None, retry_timeout)
-        return self.run(self.core.open(request, Attempt(), None))
+        return self.run(acquiring.acquire(self.core, request, Attempt(), None))
 
     def know(self, view: dict[str, Any]) -> None:
         self.core.known.store(view)
@@ -280,7 +282,7 @@ def test_trust_counts_from_the_sending_of_the_try_that_was_answered() -> None:
     grant = played.open()
     assert grant.valid_until == pytest.approx(played.sent[-1][0] + trusted)
     replies = [lost, HELD]
-    until = played.run(played.core.extend("g.1", None, grant.valid_until))
+    until = played.run(grants.extend(played.core, "g.1", None, grant.valid_until))
     assert until == pytest.approx(played.sent[-1][0] + trusted)
     assert until < played.now + trusted - 1
 
@@ -302,7 +304,7 @@ def test_calls_that_are_cut_at_once_do_not_come_all_the_time() -> None:
 def test_a_release_tells_of_a_lease_that_had_ended() -> None:
     for state, kept in (("released", True), ("cancelled", True), ("lapsed", False), ("recalled", False)):
         played = Played(lambda send, state=state: answer(send, {"id": "g.1", "state": state}))  # type: ignore
-        assert played.run(played.core.release(LEASE, Feedback(), played.now + 10)) is kept
+        assert played.run(releasing.release(played.core, LEASE, Feedback(), played.now + 10)) is kept
 
 
 @pytest.mark.parametrize("caller_first", [True, False])
@@ -347,7 +349,7 @@ def test_a_delay_beyond_the_retry_timeout_fails_at_once() -> None:
 
 def test_a_throttled_release_waits_for_the_delay_in_the_background() -> None:
     played = Played(lambda send: throttle(send, 5000) if len(played.sent) < 2 else answer(send, {"state": "released"}))
-    assert played.run(played.core.release(LEASE, Feedback(), played.now + 60))
+    assert played.run(releasing.release(played.core, LEASE, Feedback(), played.now + 60))
     played.run(*played.background)
     (first, _), (second, _) = played.sent
     assert second - first >= 5
@@ -356,7 +358,7 @@ def test_a_throttled_release_waits_for_the_delay_in_the_background() -> None:
 def test_usage_of_an_expired_lease_is_retried_beyond_its_deadline() -> None:
     for feedback, retried in ((Feedback(), False), (Feedback(used=5), True)):
         played = Played(lambda send: answer(send, NO_QUORUM))
-        assert not played.run(played.core.release(LEASE, feedback, played.now - 5, lost=True))
+        assert not played.run(releasing.release(played.core, LEASE, feedback, played.now - 5, lost=True))
         assert bool(played.background) is retried
 
 
@@ -369,17 +371,17 @@ def test_a_refused_connection_is_named() -> None:
 def test_limits_are_read_once_a_minute() -> None:
     played = Played(lambda send: answer(send, VIEW))
     for _ in range(3):
-        assert played.run(played.core.limits("r")) == RPM
+        assert played.run(resources.limits(played.core, "r")) == RPM
     assert (len(played.sent), played.background) == (1, [])
     played.now += 61
     for _ in range(3):
-        assert played.run(played.core.limits("r")) == RPM
+        assert played.run(resources.limits(played.core, "r")) == RPM
     assert (len(played.sent), len(played.background)) == (1, 1)
 
 
 def test_limits_that_the_key_may_not_read_are_not_requested_every_time(caplog: pytest.LogCaptureFixture) -> None:
     played = Played(lambda send: replace(answer(send, {"code": "forbidden"}), status=403))
-    assert [played.run(played.core.limits("secret")) for _ in range(3)] == [None] * 3
+    assert [played.run(resources.limits(played.core, "secret")) for _ in range(3)] == [None] * 3
     assert (len(played.sent), played.background) == (1, [])
     assert ["cannot read the limits of secret" in message for message in caplog.messages] == [True]
 

@@ -24,7 +24,8 @@ from waiting import eventually
 import ratequeue
 from ratequeue._core import deferred, overload, wire
 from ratequeue._core.effects import Send
-from ratequeue._core.flows import Attempt
+from ratequeue._core.flows import abandoning, acquiring
+from ratequeue._core.flows.grants import Attempt
 from ratequeue._core.retry import FirstAttempt
 from ratequeue._core.wire import NoResponse
 from ratequeue._runtime.loops import AsyncioRunner
@@ -212,14 +213,14 @@ def test_an_acquire_that_waits_keeps_its_place_in_the_backlog_past_its_timeout(m
 def test_a_grant_just_before_a_hang_does_not_keep_an_acquire_from_failing_open() -> None:
     played = Played(lambda send: answer(send, HELD), "allow")
     core, request, sent = played.core, wire.acquire_request("r", 1, 0, 5, None, None, None), played.now
-    first = core.first_send(request, None, sent)
+    first = acquiring.first_send(core, request, None, sent)
     assert not played.open().degraded
 
     played.play, played.now = timed_out, sent + first.timeout
     for _ in range(overload.LATE_MAX):
         core.nodes.overload.record_late(first.url, played.now)
     attempt = Attempt(first=FirstAttempt(first, sent, timed_out(first), None))
-    assert played.run(core.open(request, attempt, None)).degraded
+    assert played.run(acquiring.acquire(core, request, attempt, None)).degraded
 
 
 SURGE = """
@@ -286,7 +287,7 @@ def overloaded(core: Any) -> Any:
 def abandon(core: Any, resource: str = "r") -> Any:
     """Returns the flow that cleans up an acquire without a response."""
     request = wire.acquire_request(resource, 1, 0, 5, None, None, None, None)
-    return core.abandon(request, Attempt(sent=True, outcome_unknown=True), 1.0)
+    return abandoning.abandon(core, request, Attempt(sent=True, outcome_unknown=True), 1.0)
 
 
 def defer(client: Any, resources: list[str]) -> None:
@@ -388,7 +389,7 @@ def test_denied_cleanups_are_logged_and_none_fails_unsent(count: int, caplog: py
     played = Played(deny)
     for _ in range(count):
         played.run(abandon(overloaded(played.core) if count > 1 else played.core))
-    played.run(played.core.send_deferred())
+    played.run(abandoning.send_deferred(played.core))
     assert f"{count} failed acquires, such as one of r, were not cleaned up" in caplog.text
 
 
@@ -424,11 +425,12 @@ def test_the_exit_waits_for_cleanups_although_the_outbox_is_in_use() -> None:
     script = """
 import os, sys, ratequeue
 from ratequeue._core import wire
+from ratequeue._core.flows import abandoning
 from ratequeue._runtime import runner
 
 client = ratequeue.Client(sys.argv[1])
 core, request = client._runners.current().core, wire.acquire_request("r", 1, 0, 5, None, None, None, None)
-core._unused_release(request, "g.earlier", False)
+abandoning._unused_release(core, request, "g.earlier", False)
 core.deferred.add(request, core.clock())
 runner.clean_up_all(4)
 os._exit(0)

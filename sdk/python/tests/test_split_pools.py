@@ -18,7 +18,8 @@ import ratequeue
 import ratequeue.aio
 from ratequeue._core import placements, wire
 from ratequeue._core.admin import stats as stats_request
-from ratequeue._core.flows import Attempt
+from ratequeue._core.flows import acquiring
+from ratequeue._core.flows.grants import Attempt
 from ratequeue._core.wire import NoResponse
 
 CASES = json.loads((Path(__file__).parents[2] / "conformance/pools.json").read_text())
@@ -308,7 +309,7 @@ def split_core(play, **options):
 
 def open_pool(played, timeout=None):
     request = wire.acquire_request(["eu", "us", "ap"], 1, timeout, 5, None, None, None)
-    return played.run(played.core.open(request, Attempt(), None))
+    return played.run(acquiring.acquire(played.core, request, Attempt(), None))
 
 
 def test_an_overloaded_node_gets_one_acquire_for_each_call():

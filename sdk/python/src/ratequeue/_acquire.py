@@ -12,7 +12,8 @@ from . import _limited
 from ._core import wire
 from ._core.durations import Duration
 from ._core.effects import MakeFlow
-from ._core.flows import Attempt
+from ._core.flows import abandoning
+from ._core.flows.grants import Attempt
 from ._core.names import Id
 from ._core.settings import OnUnavailable, OnWait, check_on_unavailable
 from ._core.wire import AcquireRequest, Load, Target
@@ -125,7 +126,7 @@ def start_attempt(runner: Runner, request: AcquireRequest, on_wait: Optional[OnW
     # First, because it is slow: an interrupt here has nothing to abandon, and a cleanup would have no time for it.
     transport.warm_up(runner.core.settings)
     attempt = Attempt(backlog=runner.backlog if on_wait is None else None, slots_max=runner.requests_max)
-    abandon = functools.partial(runner.core.abandon, request, attempt, runner.core.settings.retry_timeout)
+    abandon = functools.partial(abandoning.abandon, runner.core, request, attempt, runner.core.settings.retry_timeout)
     runner.cleanups[attempt] = abandon
     return attempt, abandon
 

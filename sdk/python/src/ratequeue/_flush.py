@@ -6,9 +6,9 @@ import time
 from collections.abc import Iterator
 
 from ._core.durations import Duration
-from ._core.flows import Core
 from ._core.log import log
 from ._core.outbox import OUTBOX
+from ._core.state import Core
 from ._core.wire import milliseconds
 from ._lease import LeaseState
 from ._runtime.runner import all_runners, snapshot

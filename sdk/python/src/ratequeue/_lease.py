@@ -28,9 +28,12 @@ from ._core import wire
 from ._core.durations import Duration
 from ._core.effects import Flow
 from ._core.feedback import NO_FEEDBACK, Ending, Feedback, Observed, Outcome, check_billed, checked, unused
-from ._core.flows import Core, Grant, Release
+from ._core.flows import grants, releasing
+from ._core.flows.grants import Grant
+from ._core.flows.releasing import Release
 from ._core.log import log, warn_once
 from ._core.outbox import OUTBOX
+from ._core.state import Core
 from ._core.wire import AcquireRequest, Load
 from ._remaining import LimitStatus, parse
 from ._runtime import resender  # noqa: F401  # It serves the outbox.
@@ -180,8 +183,12 @@ class LeaseState(Generic[E]):
             return
         if self._has_recovered and (earlier := self._unsent()).outcome != "ok":
             # The release has the outcome ok, so the earlier one goes first. Otherwise its pause would be lost.
-            yield from self.core.report(release.lease, Feedback(None, earlier.outcome, earlier.retry_after_ms))
-        if not (yield from self.core.release(release.lease, release.feedback, self.valid_until, self.is_lost)):
+            pause = Feedback(None, earlier.outcome, earlier.retry_after_ms)
+            yield from releasing.report(self.core, release.lease, pause)
+        was_held = yield from releasing.release(
+            self.core, release.lease, release.feedback, self.valid_until, self.is_lost
+        )
+        if not was_held:
             with contextlib.suppress(RuntimeError):  # The event's loop has ended.
                 self.lost.set()
 
@@ -241,7 +248,7 @@ class LeaseState(Generic[E]):
         self._extends.append(this)
         self._latest_extend = this
         try:
-            until = yield from self.core.extend(self.id, self.ttl_ms, self.valid_until)
+            until = yield from grants.extend(self.core, self.id, self.ttl_ms, self.valid_until)
         finally:
             self._extends.remove(this)
         alone = alone and self._latest_extend is this
@@ -285,7 +292,7 @@ class LeaseState(Generic[E]):
                 self._queued = NO_FEEDBACK
             applied = False
             try:
-                applied = yield from self.core.report(self.grant.view, sending)
+                applied = yield from releasing.report(self.core, self.grant.view, sending)
             finally:
                 with self._lock:
                     if applied:

@@ -13,11 +13,12 @@ from .._acquire import reraise, return_none
 from .._core import admin, responses
 from .._core.admin import Resource
 from .._core.durations import Duration
-from .._core.flows import Core
+from .._core.flows import resources
 from .._core.names import Id
 from .._core.report import UsageReport
 from .._core.resource import Amount, InheritingSettings, ResourceChanges, ResourceSettings
 from .._core.settings import RETRY_TIMEOUT, TRY_RETRY_TIMEOUT, CaFile, OnUnavailable, OnWait, Settings, Urls, settings
+from .._core.state import Core
 from .._core.wire import Load, Request, Response, Target, check_name
 from .._limited import LoadOf
 from .._runtime.loops import AsyncRunners
@@ -342,7 +343,7 @@ class AsyncClient:
         first call waits for the server, for at most a second.
         """
         runner = await self._runners.current()
-        return await runner.run(self._core.limits(check_name(resource)))
+        return await runner.run(resources.limits(self._core, check_name(resource)))
 
     def leases(
         self, resource: str, state: Optional[Literal["held", "waiting"]] = None, *, lane: Optional[Id] = None
@@ -419,7 +420,7 @@ class AsyncClient:
 
     async def _resource(self, name: str, fresh: bool = False) -> Optional[Mapping[str, Any]]:
         runner = await self._runners.current()
-        return await runner.run(self._core.resource(name, fresh))
+        return await runner.run(resources.definition(self._core, name, fresh))
 
     async def _read(self, request: Request) -> dict[str, Any]:
         return self._cached(await self._send(request))

@@ -11,7 +11,8 @@ from .._acquire import BaseAcquire, note_failure, start_attempt
 from .._core import retry
 from .._core.durations import Duration
 from .._core.feedback import Ending
-from .._core.flows import Attempt, Grant
+from .._core.flows import acquiring
+from .._core.flows.grants import Attempt, Grant
 from .._core.wire import AcquireRequest
 from .._lease import BaseLease
 from .._runtime.loops import AsyncioRunner, AsyncRunners
@@ -85,7 +86,8 @@ class Acquire(BaseAcquire[AsyncRunners, L]):
             with otel.acquiring(core.settings.tracer, request) as granted:
                 grant = await self._ask_once(runner, request, attempt)
                 if grant is None:
-                    grant = await runner.run(core.open(request, attempt, self._on_unavailable), self._on_wait)
+                    flow = acquiring.acquire(core, request, attempt, self._on_unavailable)
+                    grant = await runner.run(flow, self._on_wait)
                 granted(grant.view, grant.degraded)
             if runner.cleanups.pop(attempt, None) is None:
                 # A cleanup has taken the attempt, and may have released this grant as unused.
@@ -116,7 +118,7 @@ class Acquire(BaseAcquire[AsyncRunners, L]):
         """The straight path: returns an immediate grant, or leaves the reply in ``attempt`` for the flow."""
         core = runner.core
         sent, key = core.clock(), core.settings.api_key.value
-        send = core.first_send(request, self._on_unavailable, sent)
+        send = acquiring.first_send(core, request, self._on_unavailable, sent)
         if send is None:
             return None
         attempt.sent = True
@@ -125,7 +127,7 @@ class Acquire(BaseAcquire[AsyncRunners, L]):
         except BaseException:
             retry.note_cancelled(core.nodes, send, sent, core.clock())
             raise
-        grant = core.immediate_grant(request, attempt, reply)
+        grant = acquiring.immediate_grant(core, request, attempt, reply)
         if grant is None:
             attempt.first = retry.FirstAttempt(send, sent, reply, key)
         return grant

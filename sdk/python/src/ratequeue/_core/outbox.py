@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Callable
 from .log import log
 
 if TYPE_CHECKING:
-    from .flows import Core, Release
+    from .flows.releasing import Release
+    from .state import Core
 
 RETRY_FOR = 600.0
 """Seconds for which a release is repeated. The server accepts a report for as long after the lease's expiry."""

@@ -16,8 +16,9 @@ from collections.abc import AsyncGenerator
 from typing import Any, Callable, Optional, TypeVar
 
 from .._core.effects import Background, Flow, MakeFlow, Park, Probe, Reply, Send, Sleep
-from .._core.flows import CLEANUP_TIMEOUT, Core, Release
+from .._core.flows.releasing import CLEANUP_TIMEOUT, Release
 from .._core.settings import OnWait, Settings
+from .._core.state import Core
 from .._core.wire import Response
 from ..errors import ConfigurationError
 from . import transport

@@ -20,7 +20,8 @@ from typing import TYPE_CHECKING, Optional
 
 from .._core import wire
 from .._core.effects import Flow, Sleep
-from .._core.flows import Release
+from .._core.flows import releasing, resources
+from .._core.flows.releasing import Release
 from .._core.limits import FRESH_FOR, RESOURCES_MAX
 from .._core.log import log
 from .._core.lru import LruMap
@@ -58,7 +59,7 @@ class _Traffic:
             if is_busy and now - self._read_at > FRESH_FOR:
                 self._read_at = now
                 with contextlib.suppress(RuntimeError):
-                    runner.in_background(functools.partial(runner.core.read_quietly, lease.resource))
+                    runner.in_background(functools.partial(resources.read_quietly, runner.core, lease.resource))
             limits = (runner.core.known.get(lease.resource) or {}).get("limits", {}) if is_busy else {}
             self._rates = {name for name, limit in limits.items() if limit.get("kind") == "rate"}
         is_known = bool(self._rates) and now - self._since < 1
@@ -137,7 +138,7 @@ class BackgroundReleases:
                 if not (batch := self._next_batch(runner, sender)):
                     return
                 try:
-                    yield from runner.core.release_all(batch)
+                    yield from releasing.release_all(runner.core, batch)
                 except Exception:
                     log.exception("%d leases could not be released and will expire", len(batch))
                 with self._lock:

@@ -12,9 +12,11 @@ import random
 import time
 
 from .._core import wire
-from .._core.flows import Core, Release
+from .._core.flows import releasing
+from .._core.flows.releasing import Release
 from .._core.log import log
 from .._core.outbox import OUTBOX, RETRY_FOR, Entry
+from .._core.state import Core
 from ..errors import Unavailable
 from . import runner
 from .releases import first_batch
@@ -82,7 +84,7 @@ def _send_group(core: Core, releases: list[Release], until: float) -> bool:
     blocking = ThreadRunner(core)
     try:
         while batch := first_batch(releases):
-            blocking.run_until(core.resend(batch, ATTEMPT_FOR), until)
+            blocking.run_until(releasing.resend(core, batch, ATTEMPT_FOR), until)
             del releases[: len(batch)]
     except Unavailable as error:
         for release in releases:

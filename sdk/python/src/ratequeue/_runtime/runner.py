@@ -19,8 +19,10 @@ from typing import Any, Callable, Optional, Protocol, TypeVar
 from .._core import descriptors, polls
 from .._core.backlog import Backlog
 from .._core.effects import MakeFlow, Send
-from .._core.flows import CLEANUP_TIMEOUT, RELEASE_FOR, Core, Release
+from .._core.flows import abandoning
+from .._core.flows.releasing import CLEANUP_TIMEOUT, RELEASE_FOR, Release
 from .._core.outbox import OUTBOX
+from .._core.state import Core
 from .http1 import Endpoint
 from .releases import BackgroundReleases
 from .timers import new_thread
@@ -90,7 +92,7 @@ class Runner:
     def start_deferred(self) -> None:
         """Starts the flows that the deferred cleanups lack."""
         for _ in range(self.core.deferred.flows_wanted()):
-            self.start_thread(self.core.send_deferred)
+            self.start_thread(functools.partial(abandoning.send_deferred, self.core))
 
     def release_in_background(self, release: Release) -> bool:
         """Sends a release without waiting for it. Returns False if the caller must send it instead."""

@@ -12,9 +12,11 @@ from dataclasses import replace
 from typing import Callable, Optional, TypeVar
 
 from .._core.effects import Background, Flow, MakeFlow, Park, Probe, Reply, Send, Sleep
-from .._core.flows import CLEANUP_TIMEOUT, Core
+from .._core.flows import abandoning
+from .._core.flows.releasing import CLEANUP_TIMEOUT
 from .._core.log import log
 from .._core.settings import OnWait, Settings
+from .._core.state import Core
 from .._core.wire import ACQUIRE_BATCH, Response
 from . import transport
 from .http1 import Endpoint
@@ -127,7 +129,7 @@ class ThreadRunner(Runner):
 
     def clean_up(self, until: float) -> None:
         self.run_cleanups(until)
-        self.run_until(self.core.send_deferred(), until)
+        self.run_until(abandoning.send_deferred(self.core), until)
         self._join(until)
         self._releases.give_up(self)
 

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Optional, Union
 
 from .._core.cold_start import Turn
+from .._core.flows import resources
 from .._core.log import warn_once
 from .._core.wire import Load, Members
 from .._providers.estimates import has_only_provider_quotas
@@ -58,7 +59,7 @@ def _read_first(client: Client, candidates: Sequence[Attempt], turn: Turn) -> No
     # A pool across regions does not wait for the reads of the regions that it only overflows into.
     if not all(map(core.known.get, core.placements.split(names)[0].resources)):
         runner, cold_start = client._runners.current(), candidates[0].estimates(core).cold_start
-        runner.run(cold_start.wait(turn, lambda: core.read_unknown(names), core.clock))
+        runner.run(cold_start.wait(turn, lambda: resources.read_unknown(core, names), core.clock))
 
 
 def acquire_any(

@@ -14,11 +14,12 @@ from .._acquire import reraise, return_none
 from .._core import admin, responses
 from .._core.admin import Resource
 from .._core.durations import Duration
-from .._core.flows import Core
+from .._core.flows import resources
 from .._core.names import Id
 from .._core.report import UsageReport
 from .._core.resource import Amount, InheritingSettings, ResourceChanges, ResourceSettings
 from .._core.settings import RETRY_TIMEOUT, TRY_RETRY_TIMEOUT, CaFile, OnUnavailable, OnWait, Settings, Urls, settings
+from .._core.state import Core
 from .._core.wire import Load, Request, Response, Target, check_name
 from .._limited import LoadOf
 from .._runtime.threads import SyncRunners
@@ -341,7 +342,7 @@ class Client:
         first call waits for the server, for at most a second.
         """
         runner = self._runners.current()
-        return runner.run(self._core.limits(check_name(resource)))
+        return runner.run(resources.limits(self._core, check_name(resource)))
 
     def leases(
         self, resource: str, state: Optional[Literal["held", "waiting"]] = None, *, lane: Optional[Id] = None
@@ -418,7 +419,7 @@ class Client:
 
     def _resource(self, name: str, fresh: bool = False) -> Optional[Mapping[str, Any]]:
         runner = self._runners.current()
-        return runner.run(self._core.resource(name, fresh))
+        return runner.run(resources.definition(self._core, name, fresh))
 
     def _read(self, request: Request) -> dict[str, Any]:
         return self._cached(self._send(request))

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from typing import Any, Callable, Optional
 
 from .._core.durations import seconds
-from .._core.flows import Core
 from .._core.log import log, warn_once
+from .._core.state import Core
 from .._providers.profiles import data
 from . import httpx_like, isolation
 from .health import Health

@@ -13,10 +13,10 @@ from urllib.parse import urlsplit
 
 from .. import _limited
 from .._core.feedback import Ending, Feedback
-from .._core.flows import Core
 from .._core.log import warn_once
 from .._core.names import MODEL, example_of, with_lane
 from .._core.responses import LeaseView
+from .._core.state import Core
 from .._core.wire import Load, Reservation, check_load, check_name, total, without_reservation
 from .._lease import BaseLease
 from .._providers import bedrock, profiles

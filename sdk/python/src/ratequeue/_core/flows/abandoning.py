@@ -1,0 +1,158 @@
+"""Releases the queue position or the lease that a failed or cancelled acquire may have left on the server."""
+
+from __future__ import annotations
+
+import functools
+from dataclasses import replace
+from typing import Optional
+
+from ...errors import AuthError, RateQueueError, Unavailable
+from .. import responses, wire
+from ..deferred import log_lost
+from ..effects import Background, Flow
+from ..feedback import unused
+from ..log import log
+from ..outbox import OUTBOX
+from ..responses import LeaseView
+from ..state import Core
+from ..wire import AcquireRequest, Response
+from .grants import Attempt, parse_lease
+from .releasing import Release, resend, send_release
+
+
+def abandon(core: Core, request: AcquireRequest, attempt: Attempt, budget: float) -> Flow[None]:
+    """Releases the queue position or the unused lease that an acquire may have created.
+
+    A known lease enters the outbox at once, because the flow may never finish, and a waiter that is granted later is billed.
+    """
+    request = attempt.part or request
+    if (lease_id := attempt.lease_id) is None:
+        return _while_abandoning(core, attempt, _abandon_by_key(core, request, attempt, budget))
+    release = _unused_release(core, request, lease_id, attempt.was_extended)
+    core.abandoning.discard(attempt)
+    return _release_abandoned(core, release, attempt, budget)
+
+
+def abandon_in_background(core: Core, request: AcquireRequest, attempt: Attempt) -> Flow[None]:
+    # abandon() would defer this cleanup too, but only after a thread or task had been started for it.
+    may_defer = attempt.outcome_unknown and attempt.lease_id is None and core.is_overloaded(request)
+    if attempt.needs_cleanup and not (may_defer and (yield from _defer(core, request, core.clock()))):
+        core.abandoning.add(failed := replace(attempt))
+        yield Background(functools.partial(abandon, core, request, failed, core.settings.retry_timeout))
+    attempt.clear()
+
+
+def send_deferred(core: Core) -> Flow[None]:
+    return core.deferred.run(functools.partial(_abandon_all, core), core.is_overloaded)
+
+
+def _while_abandoning(core: Core, attempt: Attempt, flow: Flow[None]) -> Flow[None]:
+    core.abandoning.add(attempt)
+    try:
+        yield from flow
+    finally:
+        core.abandoning.discard(attempt)
+
+
+def _unused_release(core: Core, request: AcquireRequest, lease_id: str, was_extended: bool) -> Release:
+    lease = LeaseView(lease_id, request.name, "waiting", 0, {}, 0.0, 0.0, 0, 0.0)
+    release = Release(lease, unused(request, was_extended))
+    # A key that the caller chose may be in use again by the time of a retry.
+    if not request.has_given_key:
+        OUTBOX.add(core, release, request.lane)
+    return release
+
+
+def _release_abandoned(core: Core, release: Release, attempt: Attempt, budget: float) -> Flow[None]:
+    try:
+        yield from send_release(core, release.lease, release.feedback, budget, quiet=True)
+    except Unavailable:
+        OUTBOX.retry(release.lease.id)
+    attempt.clear()
+
+
+def _abandon_by_key(core: Core, request: AcquireRequest, attempt: Attempt, budget: float) -> Flow[None]:
+    """Abandons an acquire without a response. The same idempotency key returns the lease, if there is one."""
+    began = core.clock()
+    if not attempt.sent or (core.is_overloaded(request) and (yield from _defer(core, request, began))):
+        return
+    try:
+        attempt.lease_id = yield from _find(core, request, budget)
+    except Unavailable as error:
+        if not (yield from _defer(core, request, began)):
+            log.debug("cannot abandon the acquire of %s: %s", request.name, error)
+    except AuthError as error:
+        log_lost([request], error)
+    if attempt.lease_id is not None:
+        yield from abandon(core, request, attempt, budget)
+
+
+def _find(
+    core: Core, request: AcquireRequest, budget: float, response: Optional[Response] = None
+) -> Flow[Optional[str]]:
+    """Repeats an acquire, unless a batch has its ``response``, and returns the lease id. Raises if that is unknown."""
+    try:
+        response = response or (yield from core.send(request.cleanup(), budget))
+        if response.status >= 300:
+            raise responses.error(response)
+        return parse_lease(core, request, response).id
+    except (Unavailable, AuthError):
+        raise
+    except RateQueueError as error:
+        if request.has_given_key or error._expired_lease is None:
+            log.debug("nothing to abandon for %s: %s", request.name, error)
+            return None
+        return error._expired_lease
+
+
+def _defer(core: Core, request: AcquireRequest, began: float) -> Flow[bool]:
+    """Leaves a cleanup by key to :mod:`..deferred`. Returns False if that does not accept it."""
+    if not core.deferred.add(request, began):
+        return False
+    if core.deferred.flows_wanted():
+        yield Background(functools.partial(send_deferred, core), in_thread=True)
+    return True
+
+
+def _abandon_all(core: Core, requests: list[AcquireRequest], budget: float) -> Flow[list[AcquireRequest]]:
+    """Abandons acquires by key, in batches if possible. Returns those for which no node responded."""
+    try:
+        items = yield from _repeat_batch(core, requests, budget)
+    except Unavailable:
+        return requests
+    failed: list[AcquireRequest] = []
+    denied: list[AcquireRequest] = []
+    groups: dict[str, list[Release]] = {}
+    for index, request in enumerate(requests):
+        item = items[index] if items else None
+        try:
+            if failed and item is None:
+                failed.append(request)
+            elif lease_id := (yield from _find(core, request, budget, item)):
+                release = _unused_release(core, request, lease_id, was_extended=False)
+                groups.setdefault(wire.lease_subject(lease_id), []).append(release)
+        except Unavailable:
+            failed.append(request)
+        except AuthError:
+            denied.append(request)
+    log_lost(denied, "the API key was denied")
+    for releases in groups.values():
+        try:
+            yield from resend(core, releases, budget)
+        except Unavailable:
+            for release in releases:
+                OUTBOX.retry(release.lease.id)
+    return failed
+
+
+def _repeat_batch(core: Core, requests: list[AcquireRequest], budget: float) -> Flow[Optional[list[Response]]]:
+    """Returns the response to each acquire, or None if they must be sent separately."""
+    if len(requests) == 1:
+        return None
+    batch = wire.batch(wire.ACQUIRE_BATCH, requests[0].subject, [request.item for request in requests])
+    try:
+        return responses.batch_items((yield from core.send(batch, budget)), len(requests))
+    except RateQueueError as error:
+        if isinstance(error, Unavailable) and error.status != 501:
+            raise
+        return None
