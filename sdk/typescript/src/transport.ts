@@ -1,17 +1,13 @@
 /**
  * One HTTP exchange with one node. This uses `node:http` because `fetch` has no portable way to set
- * a CA or to bound its connections. On Node.js, a connection's later requests bypass `node:http`,
- * unless the program hooks it: see `connection.ts` and `hooks.ts`.
+ * a CA or to bound its connections.
  */
 
 import { Buffer } from "node:buffer";
 import * as http from "node:http";
 import * as https from "node:https";
 import { isIP } from "node:net";
-import { IDLE_MS, RESPONSE_BYTES_MAX } from "./connection.js";
-import { Connections } from "./connections.js";
-import { mayBypass } from "./hooks.js";
-import { formatRequest, type Head, headersOf, type Request } from "./http1.js";
+import { VERSION } from "./data.generated.js";
 import { watchLookup } from "./lookup.js";
 import type { Nodes } from "./nodes.js";
 import type { Settings } from "./settings.js";
@@ -22,6 +18,8 @@ import { IS_WORKERD } from "./workerd.js";
 export const LONG_POLLS_MAX = 128;
 /** Sockets per node. Urgent requests and probes have their own pools, so new acquires cannot delay them. */
 const SOCKETS_MAX = { poll: LONG_POLLS_MAX, urgent: 32, other: 32, probe: 32 };
+const RESPONSE_BYTES_MAX = 64 << 20;
+const IDLE_MS = 30_000;
 
 const CONNECT_ERROR = /^(ECONNREFUSED|ConnectionRefused|ENOTFOUND|EAI_AGAIN|EMFILE|EADDRNOTAVAIL)$/;
 const TLS_ERROR = /CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER|wrong version number/;
@@ -80,14 +78,11 @@ export const ALL_BUSY: NoReply = { failure: "connect", reason: "all connections 
 class Pool {
   readonly client: typeof http | typeof https;
   readonly agent: http.Agent;
-  /** The `Host` header. */
-  readonly authority: string;
   readonly host: string;
   readonly needsLookup: boolean;
   readonly port: string;
   readonly prefix: string;
   readonly waiting = new Set<() => void>();
-  readonly connections = new Connections();
   responses = 0;
   usedAt = now();
 
@@ -95,8 +90,7 @@ class Pool {
     readonly url: string,
     public free: number,
   ) {
-    const { protocol, host, hostname, port, pathname } = new URL(url);
-    this.authority = host;
+    const { protocol, hostname, port, pathname } = new URL(url);
     this.client = protocol === "https:" ? https : http;
     this.agent = new this.client.Agent({ keepAlive: true, timeout: IDLE_MS, maxSockets: free });
     this.host = hostname.replace(/^\[(.*)\]$/, "$1");
@@ -130,7 +124,6 @@ class Pool {
 
   closeIdle(): void {
     for (const socket of Object.values(this.agent.freeSockets).flat()) socket?.destroy();
-    this.connections.closeIdle();
   }
 
   put(): void {
@@ -173,63 +166,23 @@ export class Transport {
       // The agent's own timeout does not run while the process is frozen or the machine sleeps.
       if (sentAt - pool.usedAt > IDLE_MS) pool.closeIdle();
       pool.usedAt = sentAt;
-      const ca = this.settings.ca.value;
-      const message = this.#message(pool, call);
-      const { connections } = pool;
-      // A probe must not keep the process alive, which a request on an adopted connection does.
-      const text =
-        !call.isProbe && mayBypass(pool.agent) ? formatRequest(message, pool.authority) : undefined;
-      // The agent bounds only its own sockets.
-      if (text === undefined) connections.closeIdle();
-      const connection = connections.take(ca);
-      let request: http.ClientRequest | undefined;
-
-      const stop = () => {
-        connection?.abort();
-        request?.destroy();
-      };
+      const request = this.#start(pool, call);
+      if (call.isProbe) request.on("socket", (socket) => socket.unref());
+      if (!request.reusedSocket) this.#measureConnect(pool, request, sentAt);
       const finish = (result: Reply | NoReply) => {
         cancel();
         unsubscribe();
         resolve(result);
         if (!("failure" in result) || signal.aborted) return;
-        stop();
+        request.destroy();
         if (this.nodes.isSlow(pool.url)) return;
         // The node's other connections are probably dead too, and each would cost an attempt.
         for (const each of this.#pools.values()) if (each.url === pool.url) each.closeIdle();
       };
-      const respond = ({ status, leader, rateLimit }: Fields, body: string) => {
-        pool.responses++;
-        finish({ url: pool.url, status, leader, rateLimit, body: parseJson(body), sentAt });
-      };
-      const read = (sent: http.ClientRequest) => {
-        request = sent;
-        readResponse(sent, finish, (response, body) => {
-          const own = connection ?? (text === undefined ? undefined : connections.adopt(sent, response, ca));
-          if (own && sent.shouldKeepAlive) connections.put(own, response.headers["keep-alive"]?.toString());
-          else own?.abort();
-          respond(fieldsOf(response), body);
-        });
-      };
-
-      let timer = countdown;
-      if (connection && text) {
-        const onResponse = (head: Head, body: string) => {
-          if (head.isLast) connection.destroy();
-          else connections.put(connection, head.keepAlive);
-          respond(head, body);
-        };
-        connection.send(text, { onResponse, onReplay: read });
-      } else {
-        const sent = this.#start(pool, message, ca);
-        if (call.isProbe) sent.on("socket", (socket) => socket.unref());
-        if (!sent.reusedSocket) this.#measureConnect(pool, sent, sentAt);
-        if (!sent.reusedSocket && pool.needsLookup) timer = watchLookup(sent);
-        read(sent);
-      }
+      const timer = pool.needsLookup && !request.reusedSocket ? watchLookup(request) : countdown;
       const cancel = timer(timeoutMs, () =>
         finish(
-          request?.socket?.connecting
+          request.socket?.connecting
             ? { failure: "connect", reason: "timed out" }
             : { failure: "timeout", reason: `no response within ${Math.round(timeoutMs)} ms` },
         ),
@@ -237,16 +190,32 @@ export class Transport {
       const unsubscribe = onAbort(signal, () => {
         cancel();
         reject(signal.reason);
-        stop();
+        request.destroy();
+      });
+
+      request.on("error", (error) => finish(classify(error)));
+      request.on("response", (response) => {
+        const chunks: Buffer[] = [];
+        let size = 0;
+        response.on("data", (chunk: Buffer) => {
+          chunks.push(chunk);
+          size += chunk.length;
+          if (size > RESPONSE_BYTES_MAX) finish({ failure: "broken", reason: "the response is too large" });
+        });
+        response.on("error", (error) => finish({ failure: "broken", reason: error.message }));
+        response.on("end", () => {
+          const leader = response.headers["ratequeue-leader"]?.toString();
+          const rateLimit = response.headers.ratelimit?.toString();
+          const body = parseJson(Buffer.concat(chunks).toString());
+          pool.responses++;
+          finish({ url: pool.url, status: response.statusCode ?? 0, leader, rateLimit, body, sentAt });
+        });
       });
     });
   }
 
   close(): void {
-    for (const pool of this.#pools.values()) {
-      pool.agent.destroy();
-      pool.connections.close();
-    }
+    for (const pool of this.#pools.values()) pool.agent.destroy();
     this.#pools.clear();
   }
 
@@ -259,17 +228,26 @@ export class Transport {
     });
   }
 
-  #message({ prefix }: Pool, call: Call): Request {
+  #start({ client, agent, host, port, prefix }: Pool, call: Call): http.ClientRequest {
     const key = this.settings.apiKey.value;
+    const ca = this.settings.ca.value;
     const fields = call.holdMs === undefined ? call.body : { ...call.body, hold_ms: call.holdMs };
     const body = fields === undefined ? "" : JSON.stringify(fields);
-    return { method: call.method, path: prefix + call.path, key, headers: call.headers, body };
-  }
-
-  #start({ client, agent, host, port }: Pool, message: Request, ca: string | undefined): http.ClientRequest {
-    const { method, path, body } = message;
-    const options = { host, port, path, method, agent, headers: headersOf(message) };
-    const request = client.request(client === https && ca !== undefined ? { ...options, ca } : options);
+    const request = client.request({
+      host,
+      port,
+      path: prefix + call.path,
+      method: call.method,
+      agent,
+      headers: {
+        "content-type": "application/json",
+        "content-length": Buffer.byteLength(body),
+        "user-agent": `ratequeue-typescript/${VERSION}`,
+        ...(key === undefined ? {} : { authorization: `Bearer ${key}` }),
+        ...call.headers,
+      },
+      ...(client === https && ca !== undefined ? { ca } : {}),
+    });
     request.end(body);
     return request;
   }
@@ -281,32 +259,6 @@ export class Transport {
     this.#pools.set(name, pool);
     return pool;
   }
-}
-
-type Fields = Pick<Reply, "status" | "leader" | "rateLimit">;
-
-function fieldsOf({ statusCode = 0, headers }: http.IncomingMessage): Fields {
-  const leader = headers["ratequeue-leader"]?.toString();
-  return { status: statusCode, leader, rateLimit: headers.ratelimit?.toString() };
-}
-
-function readResponse(
-  request: http.ClientRequest,
-  onFailure: (failure: NoReply) => void,
-  onEnd: (response: http.IncomingMessage, body: string) => void,
-): void {
-  request.on("error", (error) => onFailure(classify(error)));
-  request.on("response", (response) => {
-    const chunks: Buffer[] = [];
-    let size = 0;
-    response.on("data", (chunk: Buffer) => {
-      chunks.push(chunk);
-      size += chunk.length;
-      if (size > RESPONSE_BYTES_MAX) onFailure({ failure: "broken", reason: "the response is too large" });
-    });
-    response.on("error", (error) => onFailure({ failure: "broken", reason: error.message }));
-    response.on("end", () => onEnd(response, Buffer.concat(chunks).toString()));
-  });
 }
 
 function classify(error: NodeJS.ErrnoException): NoReply {

@@ -1,4 +1,4 @@
-/** The life of the connections that bypass `node:http`. */
+/** The life of the connections to a node. */
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
@@ -14,13 +14,12 @@ import { Settings } from "../src/settings.js";
 import { Cancellation } from "../src/time.js";
 import { Transport } from "../src/transport.js";
 import { cli, connect, ONE_SLOT, scratch, serve, startNode, until } from "./harness.js";
-import { parsesDuring } from "./parses.js";
 
 const [certs, otherCerts] = [join(scratch, "certs"), join(scratch, "other")];
 for (const dir of [certs, otherCerts]) cli("cert", "ca", "--name", "dev", "--dir", dir);
 cli("cert", "node", "--id", "1", "--dir", certs);
 const ca = join(certs, "ca.crt");
-const [plain, secure] = await Promise.all([startNode(), startNode("--certs", certs, "--auth=on")]);
+const secure = await startNode("--certs", certs, "--auth=on");
 const apiKey = await until(() => /rq_\w+_[\w-]+(?=\s)/.exec(secure.output())?.[0]);
 
 function transportTo(t: TestContext, settings: Settings) {
@@ -35,34 +34,17 @@ function transportTo(t: TestContext, settings: Settings) {
 }
 
 /** Returns a transport with one idle connection, to a server that echoes each path but holds `/held`. */
-async function warmedUp(t: TestContext, keepAlive = "timeout=60") {
+async function warmedUp(t: TestContext) {
   const sockets: Socket[] = [];
   const held: ServerResponse[] = [];
   const url = await serve(t, ({ socket, url: path }, response) => {
     if (!sockets.includes(socket)) sockets.push(socket);
-    response.setHeader("connection", "keep-alive").setHeader("keep-alive", keepAlive);
     if (path === "/held") held.push(response);
     else response.end(JSON.stringify(path));
   });
   const { transport, send } = transportTo(t, new Settings({ url }));
   await send("/first");
   return { transport, send, sockets, held, first: sockets[0] as Socket };
-}
-
-for (const [name, url, options] of [
-  ["HTTP", plain.url, {}],
-  ["TLS", secure.url, { ca, apiKey }],
-] as const) {
-  test(`over ${name}, only the first request of a connection uses node:http`, async (t) => {
-    const { rq } = connect(t, url, options);
-    await rq.resources.put("r", ONE_SLOT);
-    const first = await rq.acquire("r", (lease) => lease.fencingToken);
-    const tokens = [first];
-    const parses = await parsesDuring(async () => {
-      for (let n = 0; n < 5; n++) tokens.push(await rq.acquire("r", (lease) => lease.fencingToken));
-    });
-    assert.deepEqual([parses, new Set(tokens).size, (await rq.resources.stats("r")).held], [0, 6, 0]);
-  });
 }
 
 test("a process waits for its requests, but not for its idle connections", async (t) => {
@@ -92,38 +74,12 @@ test("a connection is not reused after its CA was replaced", async (t) => {
   assert.equal(await send("/healthz"), "tls");
 });
 
-const DISTURBANCES: Record<string, (socket: Socket) => unknown> = {
-  closes: (socket) => socket.end(),
-  resets: (socket) => socket.resetAndDestroy(),
-  "writes to": (socket) => socket.write('HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\n"late"'),
-};
-for (const [name, disturb] of Object.entries(DISTURBANCES)) {
-  test(`a server that ${name} an idle connection costs no attempt`, async (t) => {
-    const { send, sockets, first } = await warmedUp(t);
-    disturb(first);
-    await once(first, "close");
-    // A reset closes the server's socket before the client has noticed it.
-    await fetch(`${plain.url}/healthz`).then((response) => response.text());
-    assert.deepEqual([await send("/next"), sockets.length], ["/next", 2]);
-  });
-}
-
 test("a reset during a request is a failure that may have taken effect", async (t) => {
   const { send, held, first } = await warmedUp(t);
   const result = send("/held");
   await until(() => held.length);
   first.resetAndDestroy();
   assert.equal(await result, "broken");
-});
-
-test("the client closes a connection before the idle time that its server announces, but not during a request", async (t) => {
-  const [idle, busy] = await Promise.all([warmedUp(t, "timeout=2"), warmedUp(t, "timeout=2")]);
-  const result = busy.send("/held");
-  await idle.send("/later");
-  // Only the client's close causes this event.
-  await once(idle.first, "end");
-  (await until(() => busy.held[0])).end('"held"');
-  assert.equal(await result, "held");
 });
 
 for (const ending of ["timeout", "abort", "close"]) {
@@ -147,4 +103,9 @@ test("concurrent requests get their own responses, on at most 32 connections", a
   const paths = Array.from({ length: 300 }, (_, n) => `/${n}`);
   assert.deepEqual(await Promise.all(paths.map((path) => send(path))), paths);
   assert.equal(sockets.length, 32);
+});
+
+test("a response above 64 MiB fails", async (t) => {
+  const url = await serve(t, (_, response) => response.end(" ".repeat((64 << 20) + 1)));
+  assert.equal(await transportTo(t, new Settings({ url })).send("/"), "broken");
 });
