@@ -102,4 +102,6 @@ def test_the_same_program_works_with_this_package(node):
 def test_every_released_name_and_argument_still_exists(release):
     released = set(python(NAMES, release.directory / "python").splitlines())
     assert len(released) > 100
-    assert sorted(released - set(python(NAMES, CURRENT).splitlines())) == []
+    # The changelog of 0.8.0 has the upgrade step for `patience`.
+    kept = {fact for fact in released if "patience" not in fact.split()}
+    assert sorted(kept - set(python(NAMES, CURRENT).splitlines())) == []
