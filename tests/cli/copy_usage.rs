@@ -139,6 +139,19 @@ async fn two_names_share_only_their_rate_limits() {
 }
 
 #[tokio::test]
+async fn spend_beyond_the_cap_is_copied_in_full() {
+    let node = InProcessNode::start().await;
+    let client = &node.client;
+    let mut limits = monthly(10);
+    limits["cap"]["cost"] = json!("spend");
+    template(client, "old", limits.clone()).await;
+    template(client, "new", limits).await;
+    set_used(client, "old:a", 65).await;
+    assert_exit(&cli(client, COPY).await, 0);
+    assert_eq!(gauge(client, "new:a").await, (10, 65));
+}
+
+#[tokio::test]
 async fn a_copy_that_cannot_be_complete_changes_nothing() {
     let node = InProcessNode::start().await;
     let client = &node.client;

@@ -31,16 +31,20 @@ pub struct Pair {
     has_settings: bool,
     /// Its concurrency limits, whose usage belongs to its leases.
     slots: Vec<String>,
+    /// Its limits on spend, which count in full, also beyond their quota.
+    caps: Vec<String>,
 }
 
 impl Pair {
     pub fn new(old: &str, new: String, listed: &ResourceView) -> Self {
         let slots = listed.limits.iter().filter(|(_, limit)| limit.kind == "concurrency");
+        let caps = listed.limits.iter().filter(|(_, limit)| limit.cost.as_deref() == Some(SPEND));
         Self {
             old: old.to_owned(),
             new,
             has_settings: listed.template.is_none() || listed.paused.is_some(),
             slots: slots.map(|(name, _)| name.clone()).collect(),
+            caps: caps.map(|(name, _)| name.clone()).collect(),
         }
     }
 }
@@ -224,25 +228,18 @@ impl Step<'_> {
     async fn gauges(&self) -> Result<BTreeMap<String, Gauge>, Failed> {
         let current = self.new_usage().await?.limits;
         let used = |name: &String| current.get(name).map_or(0, |limit| limit.used);
-        // Spend counts in full, also beyond its quota.
-        let gauge = |name: &String, is_spend: bool, most| {
-            (name.clone(), Gauge { used: used(name), most: if is_spend { LOAD_MAX } else { most } })
+        let gauge = |name: &String, capacity| {
+            let most = if self.pair.caps.contains(name) { LOAD_MAX } else { capacity };
+            (name.clone(), Gauge { used: used(name), most })
         };
         Ok(match &self.planned {
             Some(ResourceView { limits, .. }) => limits
                 .iter()
-                .map(|(name, it)| {
-                    gauge(
-                        name,
-                        it.cost.as_deref() == Some(SPEND),
-                        it.quota.max(it.burst.unwrap_or(0)),
-                    )
-                })
+                .map(|(name, it)| gauge(name, it.quota.max(it.burst.unwrap_or(0))))
                 .collect(),
-            None => current
-                .iter()
-                .map(|(name, it)| gauge(name, it.counts_spend, it.quota.max(it.capacity)))
-                .collect(),
+            None => {
+                current.iter().map(|(name, it)| gauge(name, it.quota.max(it.capacity))).collect()
+            }
         })
     }
 
