@@ -46,10 +46,10 @@ pub async fn check_put(
     if is_plain(&body) && !lacks_cache_read(&prices) {
         return Ok(());
     }
-    let before = match service.current_spec(name, pattern, context).await? {
+    let before = match service.current_definition(name, pattern, context).await? {
         Current::Elsewhere => return Ok(()),
         Current::Missing => Value::Null,
-        Current::Here(spec) => json!(convert::settings(&spec)),
+        Current::Here(view) => json!(convert::settings(&view.spec)),
     };
     // A limit in a put is complete, so it does not keep its cost.
     let is_money = |amount: &Amount<'_>| {
@@ -76,15 +76,37 @@ pub async fn check_patch(
     if is_plain(&patch) && !sets_prices {
         return Ok(());
     }
-    let Current::Here(spec) = service.current_spec(name, None, context).await? else {
+    let Current::Here(view) = service.current_definition(name, None, context).await? else {
         return Ok(());
     };
-    let before = json!(convert::settings(&spec));
+    let before = json!(convert::settings(&view.spec));
     check_amounts(&patch, &before, |it| it.is_money(&[&patch, &before])).map_err(invalid)?;
     if !sets_prices {
         return Ok(());
     }
-    check_prices(&patched_prices(patched_prices(Map::new(), &before), &patch), &before)
+    let prices = patched_prices(patched_prices(Map::new(), &before), &patch);
+    check_prices(&prices, &before)?;
+    if prices.get("input").is_none_or(|input| Some(input) == before.pointer("/prices/input")) {
+        return Ok(());
+    }
+
+    // A template's prices for cached tokens belong to its input price.
+    let own = if view.name == *name { convert::resource_view(&view, "").own } else { Vec::new() };
+    let is_given = |key: &str| {
+        amounts::at(&patch, &["prices", key]).is_some()
+            || own.iter().any(|path| path == "prices" || *path == format!("prices.{key}"))
+    };
+    let inherited = prices.keys().filter(|key| key.starts_with("cache_") && !is_given(key));
+    match inherited.map(String::as_str).collect::<Vec<_>>().join(" and ") {
+        keys if keys.is_empty() => Ok(()),
+        keys => Err(Failure::new(
+            ErrorCode::InvalidResource,
+            format!(
+                "prices.input changes, but {keys} would keep following the template, whose input \
+                 price differs. Set {keys} too."
+            ),
+        )),
+    }
 }
 
 /// Checks a usage that is to be set. `set` is the command for `update`.

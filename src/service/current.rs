@@ -1,8 +1,6 @@
 //! Reads the state that a change would replace, for checks that must run where it is known.
 
-use std::sync::Arc;
-
-use ratequeue_limiter::{LaneName, NamePattern, ResourceName, ResourceSpec};
+use ratequeue_limiter::{LaneName, NamePattern, ResourceName, ResourceView};
 use ratequeue_raft::Group;
 
 use super::error::ServiceError;
@@ -35,19 +33,19 @@ impl Service {
     ///
     /// # Errors
     /// A group is unavailable.
-    pub async fn current_spec(
+    pub async fn current_definition(
         &self,
         name: &ResourceName,
         pattern: Option<&NamePattern>,
         context: &RequestContext,
-    ) -> Result<Current<Arc<ResourceSpec>>, ServiceError> {
+    ) -> Result<Current<ResourceView>, ServiceError> {
         let own = self.owner(name, context).await?.and_then(|group| {
-            Some(group.read(|state| state.resource(name).or_else(|| state.template_of(name)))?.spec)
+            group.read(|state| state.resource(name).or_else(|| state.template_of(name)))
         });
         let prefix = pattern.and_then(|pattern| ResourceName::new(pattern.prefix()).ok());
         let (Current::Missing, Some(prefix)) = (&own, prefix) else { return Ok(own) };
         let owner = self.owner(&prefix, context).await?;
-        Ok(owner.and_then(|group| Some(group.read(|state| state.template_of(&prefix))?.spec)))
+        Ok(owner.and_then(|group| group.read(|state| state.template_of(&prefix))))
     }
 
     /// Reads the usage of a name or of its lane, linearizably.

@@ -141,3 +141,22 @@ async fn the_prices_that_result_from_a_change_need_cache_read() {
         patch(json!({"cache_read": null, "output": null})).await.is(200);
     }
 }
+
+#[tokio::test]
+async fn a_new_input_price_does_not_inherit_the_prices_of_cached_tokens() {
+    let node = InProcessNode::start().await;
+    let client = &node.client;
+    let mut models = priced(
+        json!({"input": "3.00", "output": "15.00", "cache_read": "0.30", "cache_write": "3.75"}),
+    );
+    models["match"] = json!("model:*");
+    client.define("models", models).await;
+    let patch =
+        async |prices| client.patch("/v1/resources/model:a", json!({"prices": prices})).await;
+    patch(json!({"input": "0.25"})).await.is(422).assert_detail(&["cache_read and cache_write"]);
+    patch(json!({"input": "3.00", "output": "1.25"})).await.is(200);
+    patch(json!({"input": "0.25", "cache_read": "0.03"})).await.is(422);
+    patch(json!({"input": "0.25", "cache_read": "0.03", "cache_write": "0.30"})).await.is(200);
+    patch(json!({"input": "0.20"})).await.is(200);
+    client.patch("/v1/templates/models", json!({"prices": {"input": "2.00"}})).await.is(200);
+}
