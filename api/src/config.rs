@@ -417,6 +417,12 @@ pub struct ResourcePatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
     #[schema(value_type = Option<Vec<String>>)]
     pub shadow_budgets: Option<Option<Vec<String>>>,
+    /// Budgets to add to the list. Those that it inherits go on following the template.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub add_budgets: Vec<String>,
+    /// Shadow budgets to add in the same way.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub add_shadow_budgets: Vec<String>,
     /// Prices to change, add, or remove with `null`, as millionths or currency.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "money::patched_prices")]
     #[schema(value_type = Option<BTreeMap<String, Option<u64>>>)]

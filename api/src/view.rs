@@ -57,7 +57,7 @@ pub struct ResourceView {
     /// timeout. Absent when false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub uncapped_waits: bool,
-    /// The paths of the fields that the name has of its own, such as `limits.rpm.quota`. The other
+    /// The paths of the name's own fields, such as `limits.rpm.quota`. The other
     /// fields follow its plan or template, or have their defaults.
     #[serde(default)]
     pub own: Vec<String>,

@@ -60,8 +60,10 @@ pub use model::daily::{
     DeleteUsage, DeletedUsage, GapCause, RegionRemoval, RowKind, UsageCursor, UsageFilter,
     UsageGap, UsageKey, UsagePeriod, UsageRow, month_of,
 };
-pub use model::definition::{Amounts, Definition, Entries, LaneFields, Paths, QueueFields};
-pub use model::edit::{Change, Edit, EditAttempt, Loss, Omitted};
+pub use model::definition::{
+    Amounts, Budgets, Definition, Entries, LaneFields, Paths, QueueFields,
+};
+pub use model::edit::{Added, Change, Edit, EditAttempt, Loss, Lost, Omitted};
 pub use model::event::{
     BucketChange, BudgetEvent, Corrections, EndDetails, Event, EventKind, QueueCounts, Rejection,
     UsageChange,

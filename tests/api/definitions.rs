@@ -174,6 +174,78 @@ async fn a_change_that_would_discard_spend_fails_also_as_a_dry_run() {
 }
 
 #[tokio::test]
+async fn an_added_budget_leaves_the_others_to_the_template() {
+    let node = node().await;
+    let client = &node.client;
+    client.put("/v1/resources/team", json!({"limits": cap("monthly", 99, "month")})).await.is(201);
+    let add = json!({"add_budgets": ["team"], "prices": billing()["prices"]});
+    assert_eq!(client.patch(MODEL, add).await.body["own"], json!(["budgets.team", "prices.one"]));
+    client.patch(MODELS, billing()).await.is(200);
+    assert_eq!(spend(client, 20).await, 10);
+
+    let read = client.get(MODEL).await.body;
+    assert_eq!(read["budgets"], json!(["tenant:{lane}", "team"]));
+    assert_eq!(client.put(MODEL, read.clone()).await.body["own"], read["own"]);
+    let returned = client.patch(MODEL, json!({"follow": ["budgets.team"]})).await.body;
+    assert_eq!(returned["budgets"], billing()["budgets"]);
+}
+
+#[tokio::test]
+async fn a_plan_must_take_effect_and_leave_a_cap() {
+    let node = node().await;
+    let client = &node.client;
+    client.put("/v1/templates/pro", json!({"limits": cap("pro", 12, "month")})).await.is(201);
+    client.put(ACME, json!({"limits": cap("own", 500, "month")})).await.is(201);
+    let plan = json!({"plan": "pro"});
+    client.patch(ACME, plan.clone()).await.is(422).assert_detail(&["--follow limits"]);
+    client.put(ACME, plan).await.is(422);
+    let joined = client.patch(ACME, json!({"plan": "pro", "follow": ["limits"]})).await.body;
+    assert_eq!(joined["limits"]["pro"]["quota"], 12 * UNIT);
+
+    let daily = json!({"daily": {"kind": "rate", "quota": 5, "period": "day"}});
+    client.put("/v1/templates/trial", json!({"limits": daily})).await.is(201);
+    let idle = "/v1/resources/tenant:idle";
+    client.patch(idle, json!({"plan": "trial"})).await.is(422).assert_detail(&["cap monthly"]);
+    client.patch(idle, json!({"plan": "trial", "limits": {"monthly": null}})).await.is(200);
+}
+
+#[tokio::test]
+async fn a_lane_keeps_what_it_has_used_of_a_daily_ceiling() {
+    let node = node().await;
+    let client = &node.client;
+    let models = |lanes: &[&str]| {
+        let ceilings = lanes.iter().map(|lane| (lane.to_string(), json!({"max": {"daily": 5}})));
+        let daily = json!({"daily": {"kind": "rate", "quota": 99, "window_ms": 86_400_000}});
+        json!({"match": "model:*", "limits": daily, "lanes": Value::from_iter(ceilings)})
+    };
+    client.put(MODELS, models(&["acme", "idle"])).await.is(200);
+    assert_eq!(spend(client, 4).await, 4);
+    client.put(MODELS, models(&["amce"])).await.is(409).assert_detail(&["lanes.acme.max.daily=4"]);
+    client.put(MODELS, models(&["ac*"])).await.is(200);
+    client.put(MODELS, models(&[])).await.is(409).assert_detail(&["ac*.max.daily, up to 4"]);
+    assert_eq!(spend(client, 4).await, 1);
+    client.patch(MODELS, json!({"lanes": {"ac*": null}})).await.is(200);
+    assert_eq!(spend(client, 4).await, 4);
+}
+
+#[tokio::test]
+async fn a_smaller_daily_bucket_must_hold_the_usage() {
+    let node = node().await;
+    let client = &node.client;
+    let daily =
+        json!({"kind": "rate", "algorithm": "token_bucket", "quota": 20, "window_ms": 86_400_000});
+    client.put(MODELS, json!({"match": "model:*", "limits": {"daily": daily}})).await.is(200);
+    assert_eq!(spend(client, 18).await, 18);
+    let quota = |n: u64| json!({"limits": {"daily": {"quota": n, "burst": n}}});
+    for path in [MODELS, MODEL] {
+        client.patch(path, quota(2)).await.is(409).assert_detail(&["daily=14"]);
+        client.patch(path, quota(9)).await.is(200);
+        client.patch(path, quota(20)).await.is(200);
+    }
+    assert_eq!(spend(client, 9).await, 2);
+}
+
+#[tokio::test]
 async fn a_template_cannot_break_an_override() {
     let node = node().await;
     let client = &node.client;

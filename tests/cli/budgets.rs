@@ -315,9 +315,9 @@ async fn a_price_of_cached_input_above_that_of_input_gets_a_warning() {
     ] {
         assert_eq!(assert_stderr(&cli(client, line).await, 0, &[]), "");
     }
-    let same = cli(client, "resource set m/same --create --price input=1.25").await;
+    let same = cli(client, "resource set m/same --create --price input=1.25,cache_read=1.25").await;
     assert_eq!(assert_stderr(&same, 0, &[]), "");
-    for target in ["resource set m/mini --create", "template set models"] {
+    for target in ["resource set m/same", "template set models"] {
         let lowered = cli(client, &format!("{target} --price input=0.15")).await;
         assert_stderr(
             &lowered,

@@ -410,7 +410,6 @@ async fn doctor_names_the_overrides_from_level_9_that_lack_budgets_or_prices() {
         "template create m --match m:* --rate 9/1s",
         "template create nested --match m:nested:* --rate 8/1s",
         "resource create m:tuned --rate 7/1s",
-        "resource create m:free --rate 7/1s",
         &format!("template set m --price {PRICES} --budget tenant:{{lane}}"),
         "resource create m:later --rate 7/1s",
     ] {
@@ -423,29 +422,44 @@ async fn doctor_names_the_overrides_from_level_9_that_lack_budgets_or_prices() {
         found.map(|it| format!("{} {}", it["found"], it["advice"])).collect::<Vec<_>>()
     };
     let early = findings(&node.client).await;
-    assert_eq!(early.len(), 3, "{early:?}");
+    assert_eq!(early.len(), 2, "{early:?}");
     assert_contains(
-        &early[2],
+        &early[1],
         &["resource m:tuned lacks the budgets and prices", "at feature level 10"],
     );
 
     let node = node.upgraded().await;
+    // Another change of an override does not hide what it lacks.
+    ok(&node.client, "resource set m:tuned --rate 6/1s").await;
     let fixes = [
-        "budgets=null prices=null",
         "template set nested --follow budgets --follow prices",
         "resource set m:tuned --follow budgets --follow prices",
     ];
     let found = findings(&node.client).await;
     assert!(
-        found.len() == 3 && found.iter().zip(fixes).all(|(it, fix)| it.contains(fix)),
+        found.len() == 2 && found.iter().zip(fixes).all(|(it, fix)| it.contains(fix)),
         "{found:?}"
     );
-    for line in [&format!("resource set m:free {}", fixes[0]), fixes[1], fixes[2]] {
+    for line in fixes {
         ok(&node.client, line).await;
     }
     assert_eq!(findings(&node.client).await, [""; 0]);
     assert_eq!(get(&node.client, "m:tuned").await["budgets"], json!(["tenant:{lane}"]));
-    assert_eq!(get(&node.client, "m:free").await["budgets"], json!([]));
+}
+
+#[tokio::test]
+async fn a_changed_override_from_level_9_gets_the_budgets_that_its_template_gains() {
+    let node = PinnedNode::start(9).await;
+    ok(&node.client, "template create tenants --match tenant:* --spend 10/month").await;
+    ok(&node.client, "template create m --match m:* --rate 9/1s").await;
+    ok(&node.client, "resource create m:tuned --rate 7/1s").await;
+
+    let node = node.upgraded().await;
+    ok(&node.client, "resource set m:tuned --rate 6/1s").await;
+    ok(&node.client, &format!("template set m --price {PRICES} --budget tenant:{{lane}}")).await;
+    let tuned = get(&node.client, "m:tuned").await;
+    assert_eq!(tuned["budgets"], json!(["tenant:{lane}"]));
+    assert_ne!(tuned["prices"], json!({}));
 }
 
 #[tokio::test]

@@ -75,3 +75,5 @@ def charge(model: Model, request: Acquire, has_regions: bool) -> None:
             if amount:
                 used = model.used.setdefault(name, {})
                 used[limit] = used.get(limit, 0) + amount
+                if name == request.resource and model.has_ceiling(name, request.lane, limit):
+                    model.used_ceilings.setdefault(name, set()).add((request.lane, limit))

@@ -32,7 +32,12 @@ def patch(own: Tree, below: Tree, body: Tree) -> Tree:
     for path, empty in emptied.items():
         if at(layer, path) is None:
             layer = replaced(layer, path, empty)
-    return without_idle_removals(over(own, layer), below)
+    own = over(own, layer)
+    for field in ("budgets", "shadow_budgets"):
+        present = over(below, own).get(field) or []
+        if added := tuple(entry for entry in body.get(f"add_{field}", []) if entry not in present):
+            own = over(own, {field: added})
+    return without_idle_removals(own, below)
 
 
 def follow(own: Tree, below: Tree, path: Path) -> Tree:

@@ -6,7 +6,7 @@ an object with the key `COMPLETE`. Any other object is merged key by key:
     {"limits": {COMPLETE: True, "cap": {COMPLETE: True, "quota": 10, "period": "day"}}}    a template
     {"limits": {"cap": {"quota": 20}}}                                                     an override
 
-No function here changes its arguments.
+A tuple of budgets adds to the list below. No function here changes its arguments.
 """
 
 from collections.abc import Iterator
@@ -31,6 +31,9 @@ DEFAULTS: Tree = {
 
 def over(below: Any, above: Any) -> Any:
     """Merges two layers into one that has the same effect."""
+    if isinstance(above, tuple) and below is not ABSENT:
+        merged = [*(below or []), *(entry for entry in above if entry not in (below or []))]
+        return tuple(merged) if isinstance(below, tuple) else merged
     if not isinstance(above, dict) or not isinstance(below, dict) or COMPLETE in above:
         return above
     return below | {key: over(below.get(key, ABSENT), value) for key, value in above.items()}
@@ -82,7 +85,7 @@ def owns(layer: Any, path: Path) -> bool:
         if key not in layer:
             return False
         layer = layer[key]
-    return True
+    return not isinstance(layer, tuple)
 
 
 def lane_settings(lanes: Tree, lane: str) -> Tree:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 import edits
-from layers import ABSENT, Tree, at, covers, effective, is_valid, over, stack
+from layers import ABSENT, COMPLETE, Tree, at, covers, effective, is_valid, lane_settings, over, stack
 
 RESOURCES, TEMPLATES = "resources", "templates"
 DAY_MS = 86_400_000
@@ -50,6 +50,8 @@ class Model:
     stored: dict[Key, Stored] = field(default_factory=dict)
     # The ledger: for each resource, the usage of each rate limit that has any.
     used: dict[str, dict[str, int]] = field(default_factory=dict)
+    # For each resource, the lanes and limits whose ceiling has usage.
+    used_ceilings: dict[str, set[tuple[str, str]]] = field(default_factory=dict)
     paused: set[str] = field(default_factory=set)
 
     def enclosing(self, key: Key) -> list[Key]:
@@ -74,6 +76,9 @@ class Model:
     def limits(self, name: str) -> Tree:
         return dict((self.definition(Key(RESOURCES, name)) or {}).get("limits", {}))
 
+    def has_ceiling(self, name: str, lane: str, limit: str | None) -> bool:
+        return limit in lane_settings(self.merged(Key(RESOURCES, name)).get("lanes") or {}, lane)["max"]
+
     def counters(self, name: str) -> Counter[tuple[object, ...]]:
         """Returns a resource's usage without the names of its limits."""
         return Counter((counts(self.limits(name)[limit]), used) for limit, used in self.used.get(name, {}).items())
@@ -92,6 +97,7 @@ class Model:
             new.delete(change.key)
         else:
             new.write(change)
+            new.check_joining(self, change)
         new.validate(change.key)
         losers = tuple(name for name in sorted({*self.used, *self.paused}) if new.carry_usage(self, name, change))
         if losers and not change.discard_usage:
@@ -117,6 +123,18 @@ class Model:
         else:
             stored.own = edits.patch(stored.own, below, body)
 
+    def check_joining(self, old: "Model", change: Change) -> None:
+        """A new plan must give the name its limits, and leave it a cap on spend."""
+        key, stored = change.key, self.stored[change.key]
+        is_spelled_out = change.method == "PUT" and "limits" in change.body
+        if stored.plan in (None, old.stored.get(key, Stored()).plan) or is_spelled_out:
+            return
+        is_hidden = COMPLETE in stored.own.get("limits", {}) and self.merged(Key(TEMPLATES, stored.plan)).get("limits")
+        caps = [name for name, limit in old.limits(key.name).items() if limit["cost"] == "spend"]
+        is_capped = any(limit.get("cost") == "spend" for limit in self.limits(key.name).values())
+        if is_hidden or (not is_capped and any(at(change.body, ("limits", name)) is not None for name in caps)):
+            raise Rejected("invalid-resource")
+
     def delete(self, key: Key) -> None:
         old = deepcopy(self)
         deleted = self.stored.pop(key, Stored())
@@ -140,7 +158,7 @@ class Model:
     def carry_usage(self, old: "Model", name: str, change: Change) -> bool:
         """Moves one resource's usage to its new limits. Returns true if that needs `discard_usage`."""
         key, before, after = Key(RESOURCES, name), old.limits(name), self.limits(name)
-        used = self.used.pop(name, {})
+        used, ceilings = self.used.pop(name, {}), self.used_ceilings.pop(name, set())
         is_deleted = change.method == "DELETE" and change.key == key
         if not after or (is_deleted and key not in old.stored):
             self.paused.discard(name)
@@ -153,8 +171,18 @@ class Model:
             is_reread = at(after, (limit, "cost")) == before[limit]["cost"] and limit not in heirs.values()
             if heir := heirs[limit] or (limit if is_reread else None):
                 self.used.setdefault(name, {})[heir] = amount
+                kept = {(lane, heir) for lane, of in ceilings if of == limit and self.has_ceiling(name, lane, heir)}
+                self.used_ceilings.setdefault(name, set()).update(kept)
             is_named = change.method == "PATCH" and at(change.body, ("limits", limit)) is None
             is_lost |= not heirs[limit] and is_protected(before[limit]) and not is_named
+            if heirs[limit] and is_protected(before[limit]) and not (change.method == "PATCH" and "lanes" in change.body):
+                # Any usage of the limit may be that of a prefix.
+                lanes = {lane for model in (old, self) for lane in (model.definition(key) or {})["lanes"]}
+                is_lost |= any(
+                    old.has_ceiling(name, lane, limit) and not self.has_ceiling(name, lane, heir)
+                    for lane in lanes
+                    if lane.endswith("*") or (lane, limit) in ceilings
+                )
         return is_lost
 
 

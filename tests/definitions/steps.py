@@ -221,7 +221,7 @@ class Steps:
         if kind == "limits":
             return {"limits": self.limits_patch(key, definition["limits"])}
         if kind == "plan":
-            return {"plan": self.plan(model, key)}
+            return {"plan": self.plan(model, key)} | self.pick({}, {"follow": ["limits"]})
         if kind == "follow":
             paths = [path for path, _ in leaves(model.stored[key].own)] if key in model.stored else []
             # The other fields of a limit have defaults that the model lacks.
@@ -230,6 +230,8 @@ class Steps:
             return {"follow": [".".join(path[: self.random.randint(1, len(path))])]}
         fields = self.fields(key, definition["limits"])
         field = self.pick(*fields, *(["lanes", "lanes", "prices"] if key in MODELS.keys else []))
+        if field.endswith("budgets") and self.chance(0.6):
+            return {f"add_{field}": [self.pick("t:{lane}", "org")]}
         return {field: self.with_nulls(fields[field])}
 
     def with_nulls(self, value: Any) -> Any:

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::condition::{BudgetScope, Condition};
 use crate::model::definition::{Definition, Paths};
 use crate::model::level::LEVEL_EDITS;
-use crate::model::name::{BudgetEntry, LimitName, NamePattern, RequestId, ResourceName};
+use crate::model::name::{BudgetEntry, LaneKey, LimitName, NamePattern, RequestId, ResourceName};
 use crate::model::patch::{Patch, ResourcePatch};
 use crate::model::spec::{Cost, ResourceSpec};
 use crate::model::stored::stored;
@@ -61,6 +61,8 @@ pub enum Change {
         follow: Paths,
         /// The fields to set.
         patch: ResourcePatch,
+        /// The budgets to add to the result.
+        added: Added,
         /// The template to follow as a plan.
         plan: Patch<ResourceName>,
     },
@@ -69,6 +71,14 @@ pub enum Change {
         /// If true, a template is deleted even while its instances have leases.
         force: bool,
     },
+}
+
+/// The budgets that a patch adds. The inherited ones go on following their template.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the fields are those of ResourceSpec")]
+pub struct Added {
+    pub budgets: Vec<BudgetEntry>,
+    pub shadow_budgets: Vec<BudgetEntry>,
 }
 
 /// The meaning of the fields that a put omits.
@@ -129,17 +139,19 @@ impl Change {
 
     /// The budgets and shadow budgets that the change names.
     pub(crate) fn budgets(&self) -> Vec<BudgetEntry> {
-        let lists = match self {
+        match self {
             Self::Put { omitted: Omitted::Read { spec, .. }, .. } => {
-                [spec.budgets.clone(), spec.shadow_budgets.clone()]
+                [&spec.budgets[..], &spec.shadow_budgets].concat()
             }
-            Self::Put { definition: Definition { budgets, shadow_budgets, .. }, .. }
-            | Self::Patch { patch: ResourcePatch { budgets, shadow_budgets, .. }, .. } => {
-                [budgets.or(Vec::new()), shadow_budgets.or(Vec::new())]
+            Self::Put { definition, .. } => {
+                [&definition.budgets.entries[..], &definition.shadow_budgets.entries].concat()
             }
-            Self::Delete { .. } => return Vec::new(),
-        };
-        lists.concat()
+            Self::Patch { patch, added, .. } => {
+                let set = [patch.budgets.or(Vec::new()), patch.shadow_budgets.or(Vec::new())];
+                [&set.concat()[..], &added.budgets, &added.shadow_budgets].concat()
+            }
+            Self::Delete { .. } => Vec::new(),
+        }
     }
 
     /// The limits that the change removes by name.
@@ -154,10 +166,23 @@ impl Change {
 pub struct Loss {
     /// The first name that would lose something.
     pub resource: ResourceName,
-    /// Its limits that would lose their usage, each with its cost and that usage.
-    pub usage: Vec<(LimitName, Cost, u64)>,
+    /// The usage that it would lose.
+    pub usage: Vec<Lost>,
     /// True if it would lose a manual pause.
     pub is_paused: bool,
     /// The number of further names that would lose something.
     pub others: u64,
+}
+
+/// The usage that one limit, or a ceiling in it, would lose.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lost {
+    /// The limit.
+    pub limit: LimitName,
+    /// The lanes that would lose their ceiling; `None` for the limit itself.
+    pub lanes: Option<LaneKey>,
+    /// The cost of the limit.
+    pub cost: Cost,
+    /// The units. For a prefix of lanes, this is an upper bound.
+    pub units: u64,
 }

@@ -46,17 +46,14 @@ pub struct LaneUsage {
     pub held: u64,
 }
 
-/// The settings that apply to a lane: its own, or else those of its longest prefix.
-pub(crate) fn settings<'a>(
-    lanes: &'a BTreeMap<LaneKey, LaneSpec>,
-    lane: &LaneName,
-) -> &'a LaneSpec {
+/// The settings that apply to a lane or a prefix: its own, or else those of its longest prefix.
+pub(crate) fn settings<'a>(lanes: &'a BTreeMap<LaneKey, LaneSpec>, lane: &str) -> &'a LaneSpec {
     let by_prefix = || {
-        let matches = |key: &LaneKey| key.prefix().is_some_and(|it| lane.as_str().starts_with(it));
+        let matches = |key: &LaneKey| key.prefix().is_some_and(|it| lane.starts_with(it));
         let matching = lanes.iter().filter(|(key, _)| matches(key));
         matching.max_by_key(|(key, _)| key.as_str().len()).map(|(_, settings)| settings)
     };
-    lanes.get(lane.as_str()).or_else(by_prefix).unwrap_or(&UNCONFIGURED)
+    lanes.get(lane).or_else(by_prefix).unwrap_or(&UNCONFIGURED)
 }
 
 /// Validates lanes against the quotas of their resource. An error is a field and its requirement.

@@ -46,11 +46,15 @@ impl ResourceSpec {
         if level.keeps_renamed_counters() { self.renamed_in(after) } else { BTreeMap::new() }
     }
 
-    /// The lasting limits whose usage `after` would drop, or read under another period.
-    pub(crate) fn lost_in(&self, after: &Self, level: Level) -> Vec<LimitName> {
-        let renamed = self.renamed_at(after, level);
-        let is_kept = |name| self.keeps(name, after) || renamed.values().any(|old| old == name);
-        self.lasting_limits().map(|(name, _)| name).filter(|name| !is_kept(name)).cloned().collect()
+    /// The limit of `after` that keeps the usage of the limit `name`, given [`ResourceSpec::renamed_at`].
+    pub(crate) fn heir_in<'a>(
+        &self,
+        name: &LimitName,
+        after: &'a Self,
+        renamed: &BTreeMap<LimitName, LimitName>,
+    ) -> Option<(&'a LimitName, &'a LimitSpec)> {
+        let new = renamed.iter().find(|(_, old)| *old == name).map(|(new, _)| new);
+        after.limits.get_key_value(new.or(Some(name).filter(|name| self.keeps(name, after)))?)
     }
 
     fn keeps(&self, name: &LimitName, after: &Self) -> bool {

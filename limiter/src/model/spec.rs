@@ -608,7 +608,7 @@ impl ResourceSpec {
     /// The settings that apply to a lane.
     #[must_use]
     pub fn lane(&self, name: &LaneName) -> &LaneSpec {
-        lane::settings(&self.lanes, name)
+        lane::settings(&self.lanes, name.as_str())
     }
 
     /// Returns true if leases count in daily or monthly rows.

@@ -38,7 +38,7 @@ fn put(key: &str, limit: LimitName, draft: LimitDraft) -> Change {
 }
 
 fn patch(patch: ResourcePatch) -> Change {
-    Change::Patch { follow: [].into(), patch, plan: Patch::Keep }
+    Change::Patch { follow: [].into(), added: Default::default(), patch, plan: Patch::Keep }
 }
 
 fn set_limit(limit: LimitPatch) -> Change {
@@ -50,7 +50,12 @@ fn set_quota(quota: u64) -> Change {
 }
 
 fn set_plan(plan: &str) -> Change {
-    Change::Patch { follow: [].into(), patch: Default::default(), plan: Patch::Set(name_of(plan)) }
+    Change::Patch {
+        follow: [].into(),
+        added: Default::default(),
+        patch: Default::default(),
+        plan: Patch::Set(name_of(plan)),
+    }
 }
 
 impl Group {

@@ -237,6 +237,9 @@ export interface PutOptions extends PatchOptions {
 export type Changes = Patch<Definition> & {
   /** The own fields that follow the plan or template again, such as `limits.rpm.quota`, or `*` for all. */
   follow?: readonly string[];
+  /** Budgets to add. Those that the list inherits go on following the template. */
+  add_budgets?: readonly string[];
+  add_shadow_budgets?: readonly string[];
 };
 
 /** A JSON merge patch: `null` restores a default or removes a limit or a lane. A list is replaced. */

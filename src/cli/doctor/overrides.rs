@@ -1,5 +1,5 @@
-//! Reports the overrides and nested templates that lack the budgets or prices of their template,
-//! because they were stored below feature level 10 and so inherit nothing.
+//! Reports the overrides and nested templates that lack the budgets or prices of their template, as
+//! those that were stored below feature level 10 may.
 
 use ratequeue_limiter::SPEND;
 
@@ -12,8 +12,8 @@ const FINDINGS_MAX: usize = 20;
 /// Returns a warning for each such definition. `can_follow` is true from feature level 10.
 pub fn lacking(all: &Definitions, can_follow: bool) -> Vec<Finding> {
     // A budget must have neither budgets nor prices.
-    let early = all.iter().filter(|it| !it.inherits && !it.spec.counts(SPEND));
-    let mut found = early.filter_map(|it| finding(it, all.above(&it.key)?, can_follow));
+    let candidates = all.iter().filter(|it| it.plan.is_none() && !it.spec.counts(SPEND));
+    let mut found = candidates.filter_map(|it| finding(it, all.above(&it.key)?, can_follow));
     let mut findings: Vec<_> = found.by_ref().take(FINDINGS_MAX).collect();
     let more = found.count();
     findings.extend((more > 0).then(|| {
@@ -25,7 +25,7 @@ pub fn lacking(all: &Definitions, can_follow: bool) -> Vec<Finding> {
 
 fn finding(own: &Defined, template: &Defined, can_follow: bool) -> Option<Finding> {
     let (spec, above) = (&own.spec, &template.spec);
-    // Each field that is lacking, with the arguments that add it and those that confirm it as it is.
+    // Each field that is lacking, with the arguments that add it.
     let mut fields = Vec::new();
     for (field, flag, list, wanted) in [
         ("budgets", "--budget", &spec.budgets, &above.budgets),
@@ -33,31 +33,24 @@ fn finding(own: &Defined, template: &Defined, can_follow: bool) -> Option<Findin
     ] {
         let missing = wanted.iter().filter(|it| !list.contains(it) && !spec.budgets.contains(it));
         let added: Vec<_> = missing.map(|entry| format!("{flag} '{entry}'")).collect();
-        let kept: Vec<_> = list.iter().map(ToString::to_string).collect();
-        match (added.is_empty(), kept.is_empty()) {
+        match (added.is_empty(), list.is_empty()) {
             (true, _) => {}
-            (false, true) => {
-                fields.push((field, format!("--follow {field}"), format!("{field}=null")))
-            }
-            (false, false) => {
-                fields.push((field, added.join(" "), format!("'{field}={}'", kept.join(","))))
-            }
+            (false, true) => fields.push((field, format!("--follow {field}"))),
+            (false, false) => fields.push((field, added.join(" "))),
         }
     }
     if spec.prices.is_empty() && !above.prices.is_empty() {
-        fields.push(("prices", "--follow prices".to_owned(), "prices=null".to_owned()));
+        fields.push(("prices", "--follow prices".to_owned()));
     }
     fields.first()?;
 
-    let names: Vec<_> = fields.iter().map(|(field, ..)| *field).collect();
-    let (follow, keep): (Vec<_>, Vec<_>) = fields.into_iter().map(|(_, a, b)| (a, b)).unzip();
+    let (names, flags): (Vec<_>, Vec<_>) = fields.into_iter().unzip();
     let kind = if own.is_template() { "template" } else { "resource" };
     let when = if can_follow { "" } else { "once the cluster is at feature level 10, " };
     let advice = format!(
-        "{when}run `ratequeue {kind} set {} {}`. To keep it as it is, set {} instead",
+        "unless that is intended, {when}run `ratequeue {kind} set {} {}`",
         own.name,
-        follow.join(" "),
-        keep.join(" ")
+        flags.join(" ")
     );
     let text = format!(
         "the {} lacks the {} of the {}",

@@ -8,7 +8,6 @@ use ratequeue_api::{Resource, ResourceView, TemplateView};
 use ratequeue_limiter::{BudgetEntry, Definition, ResourceSpec};
 use serde_json::{Value, json};
 
-use super::own;
 use crate::http::validate::{self, READ_ONLY};
 
 /// Maximum number of pages that are read from the resource list.
@@ -38,8 +37,6 @@ pub struct Defined {
     pub spec: ResourceSpec,
     /// The paths of its own fields.
     pub own: Vec<String>,
-    /// A template or a plan supplies its other fields.
-    pub inherits: bool,
     pub plan: Option<String>,
     /// The command has deleted it, and no template takes its place.
     pub is_deleted: bool,
@@ -53,7 +50,6 @@ impl Defined {
             placement: view.placement.clone(),
             spec: validate::spec(&config_of(view)?)?,
             own: view.own.clone(),
-            inherits: own::inherits(view),
             plan: view.plan.clone(),
             is_deleted: false,
         })

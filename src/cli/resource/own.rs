@@ -1,4 +1,4 @@
-//! The fields that a name has of its own, as the paths in `own`.
+//! A name's own fields, as the paths in `own`.
 
 use std::collections::BTreeSet;
 

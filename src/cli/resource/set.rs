@@ -2,7 +2,7 @@
 
 use clap::Args;
 use ratequeue_api::client::{Client, ClientError};
-use ratequeue_api::{ErrorCode, ResourcePatch, TemplateView};
+use ratequeue_api::{ResourcePatch, TemplateView};
 
 use super::impact::Impact;
 use super::instance::MayCreate;
@@ -13,9 +13,6 @@ use crate::cli::completions::resource_names;
 use crate::cli::output::print;
 use crate::cli::{Server, failed, resource_name};
 use crate::exit::{Exit, Failed};
-
-/// Attempts to add to a list of budgets, before giving up against other changes of the definition.
-const ATTEMPTS_MAX: usize = 8;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -86,37 +83,22 @@ impl Update {
     pub async fn run(
         &self,
         target: Target<'_>,
-        read: impl AsyncFn(&Client) -> Result<TemplateView, Failed>,
+        read: impl AsyncFnOnce(&Client) -> Result<TemplateView, Failed>,
     ) -> Result<Exit, Failed> {
-        let (update, client) = (self.settings.update()?, self.server.client()?);
-        let mut attempts = 0;
-        let (old, new) = loop {
-            let old = read(&client).await?;
-            let mut update = update.clone();
-            let base = rebased(&client, target, &mut update, &old).await;
-            self.settings.complete(&mut update, base.as_ref().unwrap_or(&old))?;
-            // An empty patch would make an instance an override.
-            if update == ResourcePatch::default() {
-                break (old.clone(), old);
-            }
-            let mut options = self.flags.options();
-            options.version = self.settings.adds_budgets().then_some(old.version);
-            attempts += 1;
-            match target.patch(&client, &update, options).await {
-                Err(error)
-                    if error.code() == Some(ErrorCode::VersionConflict)
-                        && attempts < ATTEMPTS_MAX => {}
-                result => break (old, result.map_err(failed)?),
-            }
+        let (mut update, client) = (self.settings.update()?, self.server.client()?);
+        let old = read(&client).await?;
+        let base = rebased(&client, target, &mut update, &old).await;
+        self.settings.complete(&mut update, base.as_ref().unwrap_or(&old))?;
+        // An empty patch would make an instance an override.
+        let new = match update == ResourcePatch::default() {
+            true => old.clone(),
+            false => target.patch(&client, &update, self.flags.options()).await.map_err(failed)?,
         };
 
         if self.json {
             print(&target.json(&new));
         } else {
-            let mut changes = diff::between(&old, &new);
-            let starts_following = old.template.is_none() && old.follows.is_none();
-            let followed = new.follows.iter().filter(|_| starts_following);
-            changes.extend(followed.map(|template| format!("now follows: {template}")));
+            let changes = diff::between(&old, &new);
             let outcome = if changes.is_empty() {
                 "unchanged".to_owned()
             } else {

@@ -205,12 +205,16 @@ impl Settings {
             self.spend.iter().any(|(name, _)| path == format!("limits.{name}.quota"))
         });
         update.follow = self.follow.iter().map(|path| full_path(path)).collect();
+        let lists =
+            [(&update.budgets, &self.budget), (&update.shadow_budgets, &self.shadow_budget)];
+        for (field, (replaced, added)) in LISTS.into_iter().zip(lists) {
+            if replaced.is_some() && !added.is_empty() {
+                return Err(Failed::new(Exit::Usage, format!("{field} is set more than once")));
+            }
+        }
+        update.add_budgets.clone_from(&self.budget);
+        update.add_shadow_budgets.clone_from(&self.shadow_budget);
         Ok(update)
-    }
-
-    /// Returns true if the completed patch has a list of budgets that was read.
-    pub fn adds_budgets(&self) -> bool {
-        !self.budget.is_empty() || !self.shadow_budget.is_empty()
     }
 
     /// Lets a preset's burst follow the template together with its quota.
@@ -238,9 +242,6 @@ impl Settings {
         patch.extend(self.grants.map(|mode| ("grants".to_owned(), json!(Grants::from(mode)))));
         patch.extend(self.regional_copies.then(|| ("regional_copies".to_owned(), json!(true))));
         patch.extend(self.plan.as_ref().map(|plan| ("plan".to_owned(), json!(plan))));
-        for (field, names) in [("budgets", &self.budget), ("shadow_budgets", &self.shadow_budget)] {
-            patch.extend((!names.is_empty()).then(|| (field.to_owned(), json!(names))));
-        }
         let under = |section: &str, key: &String, value| Setting {
             path: vec![section.to_owned(), key.clone()],
             value,
@@ -286,8 +287,9 @@ impl Settings {
             check_not_capped(name, limit, update, resource)?;
             inherit_time_zone(name, update, resource);
         }
-        add_budgets(&mut update.budgets, &self.budget, &resource.budgets);
-        add_budgets(&mut update.shadow_budgets, &self.shadow_budget, &resource.shadow_budgets);
+        // Adding a budget that applies already must not make an instance an override.
+        update.add_budgets.retain(|it| !resource.budgets.contains(it));
+        update.add_shadow_budgets.retain(|it| !resource.shadow_budgets.contains(it));
         prefer_limits(update, resource);
         if !self.spend.is_empty() && has_budgets(update, resource) {
             return Err(Failed::new(Exit::Usage, spend::NEEDS_BUDGET));
@@ -307,20 +309,6 @@ impl Settings {
         }
         Ok(())
     }
-}
-
-/// Turns the budgets of a flag into the whole list, or into no change if the list has them all.
-fn add_budgets(field: &mut Option<Option<Vec<String>>>, added: &[String], current: &[String]) {
-    if added.is_empty() {
-        return;
-    }
-    let mut list = current.to_vec();
-    for entry in added {
-        if !list.contains(entry) {
-            list.push(entry.clone());
-        }
-    }
-    *field = (list != current).then_some(Some(list));
 }
 
 /// Omits the fields that a flag such as `--rate 200/1m` only implies, if the limit has them already.
@@ -358,6 +346,7 @@ fn has_budgets(update: &ResourcePatch, resource: &ResourceView) -> bool {
     [(&update.budgets, &resource.budgets), (&update.shadow_budgets, &resource.shadow_budgets)]
         .into_iter()
         .filter_map(|(new, old)| new.as_ref().map_or(Some(old), Option::as_ref))
+        .chain([&update.add_budgets, &update.add_shadow_budgets])
         .any(|list| !list.is_empty())
 }
 

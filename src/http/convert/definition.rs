@@ -8,9 +8,9 @@ use ratequeue_api::{
     ErrorCode, Resource, ResourcePatch as WireResourcePatch, ResourceView as WireResourceView,
 };
 use ratequeue_limiter::{
-    Change, Cost, Definition, Entries, FeedbackPatch, Grants, InvalidResource, LeasePatch,
-    LimitDraft, LimitName, LimitPatch, NamePattern, Omitted, Patch, Paths, QueueFields, QueuePatch,
-    ResourceName, ResourcePatch, ResourceSpec, ResourceView, ZoneName, caps,
+    Added, Budgets, Change, Cost, Definition, Entries, FeedbackPatch, Grants, InvalidResource,
+    LeasePatch, LimitDraft, LimitName, LimitPatch, NamePattern, Omitted, Patch, Paths, QueueFields,
+    QueuePatch, ResourceName, ResourcePatch, ResourceSpec, ResourceView, ZoneName, caps,
 };
 use ratequeue_raft::calendar;
 
@@ -89,7 +89,12 @@ pub fn merge_patch(body: &WireResourcePatch) -> Result<Change, Failure> {
         None => Patch::Keep,
         Some(name) => plan(name.as_deref().unwrap_or_default())?,
     };
-    Ok(Change::Patch { follow: paths("follow", &body.follow)?, patch: resource_patch(body)?, plan })
+    let added = Added {
+        budgets: billing::entries("add_budgets", &body.add_budgets)?,
+        shadow_budgets: billing::entries("add_shadow_budgets", &body.add_shadow_budgets)?,
+    };
+    let follow = paths("follow", &body.follow)?;
+    Ok(Change::Patch { follow, patch: resource_patch(body)?, added, plan })
 }
 
 fn plan(name: &str) -> Result<Patch<ResourceName>, Failure> {
@@ -151,7 +156,8 @@ fn definition(resource: &Resource, limit_name: NameParser) -> Result<Definition,
     let is_default =
         |ms: &u64| resource.uncapped_waits == Some(true) && *ms == caps::WAIT_MS_DEFAULT;
     let budgets = |field, entries: &Option<Vec<String>>| {
-        entries.as_deref().map(|all| billing::entries(field, all)).transpose().map(given)
+        let list = |all| billing::entries(field, all).map(Budgets::complete);
+        entries.as_deref().map_or(Ok(Budgets::default()), list)
     };
     let prices = resource.prices.as_ref().map(billing::prices).transpose()?;
     let lanes = resource.lanes.as_ref().map(|it| lanes::fields(it, resource.own.is_some()));

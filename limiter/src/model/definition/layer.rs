@@ -99,6 +99,11 @@ impl<K: Ord, V> Entries<K, V> {
         Self { is_complete: true, entries: entries.collect() }
     }
 
+    /// Returns true if the inherited entries do not apply.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
     /// The entries that are not removed.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.entries.iter().filter_map(|(key, value)| Some((key, value.as_deref()?)))

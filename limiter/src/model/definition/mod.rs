@@ -1,4 +1,4 @@
-//! Definitions: the settings that a name has of its own, and how they combine with inherited ones.
+//! Definitions: a name's own settings, and how they combine with inherited ones.
 //!
 //! A [`ResourceSpec`] has a value for every setting. A [`Definition`] has one only where someone gave
 //! it, and is laid over the definition of a template:
@@ -12,17 +12,19 @@
 //! Each setting is a [`Patch`]: `Keep` follows the layer below, and `Reset` has the default whatever
 //! that layer says. Defaults are filled in last, because some depend on other settings.
 
+mod budgets;
 mod layer;
 mod patching;
 mod resolve;
 
 use serde::{Deserialize, Serialize};
 
+pub use budgets::Budgets;
 pub use layer::{Entries, Paths};
 use layer::{Layer, child, is_whole, layer, leads_to};
 
 use crate::model::level::LEVEL_EDITS;
-use crate::model::name::{BudgetEntry, LaneKey, LimitName, PriceKey};
+use crate::model::name::{LaneKey, LimitName, PriceKey};
 use crate::model::patch::{FeedbackPatch, LeasePatch, LimitPatch, Patch};
 use crate::model::spec::{Grants, ResourceSpec};
 use crate::model::stored::stored;
@@ -40,8 +42,8 @@ pub struct Definition {
     pub feedback: FeedbackPatch,
     pub lanes: Entries<LaneKey, LaneFields>,
     pub grants: Patch<Grants>,
-    pub budgets: Patch<Vec<BudgetEntry>>,
-    pub shadow_budgets: Patch<Vec<BudgetEntry>>,
+    pub budgets: Budgets,
+    pub shadow_budgets: Budgets,
     pub prices: Amounts<PriceKey>,
     pub usage_days: Patch<u64>,
     pub regional_copies: Patch<bool>,
@@ -129,6 +131,24 @@ impl Definition {
             pinned.forget_removals(inherited);
         }
         wanted
+    }
+
+    /// Leaves the budgets and the prices open where neither this definition nor the inherited one has
+    /// any. A spec from below level 10 spells them out, although nobody has asked for none.
+    pub(crate) fn opened(mut self, inherited: &Self) -> Self {
+        let lists = [
+            (&mut self.budgets, &inherited.budgets),
+            (&mut self.shadow_budgets, &inherited.shadow_budgets),
+        ];
+        for (own, inherited) in lists {
+            if own.entries.is_empty() && inherited.entries.is_empty() {
+                *own = Budgets::default();
+            }
+        }
+        if self.prices.iter().chain(inherited.prices.iter()).next().is_none() {
+            self.prices = Amounts::default();
+        }
+        self
     }
 
     /// Keeps a limit, lane or price that the template gains later from being hidden.

@@ -1,9 +1,10 @@
-//! Applies a put or a merge patch to the fields that a name has of its own.
+//! Applies a put or a merge patch to a name's own fields.
 
 use std::collections::BTreeMap;
 
 use super::layer::Layer;
 use super::{Amounts, Definition, Entries, LaneFields, Paths, QueueFields};
+use crate::model::edit::Added;
 use crate::model::patch::{FeedbackPatch, LanePatch, LeasePatch, LimitPatch, Patch, ResourcePatch};
 use crate::model::spec::{Algorithm, InvalidResource, LimitDraft, ResourceSpec};
 
@@ -27,11 +28,12 @@ impl Definition {
         self.over(&Self::from(&defaults).over(own))
     }
 
-    /// Drops the fields in `follow`, and then sets those that the patch names.
+    /// Drops the fields in `follow`, sets those that the patch names, and then adds budgets.
     pub(crate) fn patched(
         &self,
         follow: &Paths,
         patch: &ResourcePatch,
+        added: &Added,
         inherited: &Self,
     ) -> Result<Self, InvalidResource> {
         let own = self.following(follow, inherited)?;
@@ -44,6 +46,8 @@ impl Definition {
             }
         }
         let mut patched = change.over(&own);
+        patched.budgets.add(&added.budgets, &inherited.budgets);
+        patched.shadow_budgets.add(&added.shadow_budgets, &inherited.shadow_budgets);
         patched.forget_removals(inherited);
         Ok(patched)
     }
@@ -142,8 +146,8 @@ impl From<&ResourcePatch> for Definition {
                 max_waiting: lane.max_waiting.clone(),
             }),
             grants: patch.grants.clone(),
-            budgets: patch.budgets.clone(),
-            shadow_budgets: patch.shadow_budgets.clone(),
+            budgets: (&patch.budgets).into(),
+            shadow_budgets: (&patch.shadow_budgets).into(),
             prices: amounts(&patch.prices),
             usage_days: patch.usage_days.clone(),
             regional_copies: patch.regional_copies.clone(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::layer::Layer;
-use super::{Amounts, Definition, Entries, LaneFields, QueueFields};
+use super::{Amounts, Budgets, Definition, Entries, LaneFields, QueueFields};
 use crate::caps;
 use crate::model::feedback::FeedbackSpec;
 use crate::model::lane::LaneSpec;
@@ -57,8 +57,8 @@ impl Definition {
             },
             lanes: self.lanes.iter().map(|(key, _)| (key.clone(), self.lane(key))).collect(),
             grants: self.grants.or(Default::default()),
-            budgets: self.budgets.or(Vec::new()),
-            shadow_budgets: self.shadow_budgets.or(Vec::new()),
+            budgets: self.budgets.entries.clone(),
+            shadow_budgets: self.shadow_budgets.entries.clone(),
             prices: numbers(&self.prices).into(),
             usage_days: 0,
             fail_fast: self.queue.fail_fast.or(false),
@@ -149,8 +149,8 @@ impl From<&ResourceSpec> for Definition {
             },
             lanes: Entries::complete(lanes),
             grants: Patch::Set(spec.grants),
-            budgets: Patch::Set(spec.budgets.clone()),
-            shadow_budgets: Patch::Set(spec.shadow_budgets.clone()),
+            budgets: Budgets::complete(spec.budgets.clone()),
+            shadow_budgets: Budgets::complete(spec.shadow_budgets.clone()),
             prices: (&*spec.prices).into(),
             // A resource that gains prices later then starts to keep its usage.
             usage_days: (spec.usage_days > 0 || spec.is_billed()).then_some(spec.usage_days).into(),

@@ -8,19 +8,20 @@
 //! then examines them outside the log, and proposes the edit again with [`Review::edits`]. That entry
 //! examines only the definitions that have been edited since.
 
+mod loss;
+mod plan;
 mod reach;
 mod scope;
 mod templates;
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::caps;
 use crate::collections::hash::stored_of;
 use crate::model::condition::Condition;
 use crate::model::definition::{Definition, Entries};
-use crate::model::edit::{Change, Edit, Loss, Omitted};
-use crate::model::name::{LimitName, NamePattern, ResourceName};
+use crate::model::edit::{Change, Edit, Omitted};
+use crate::model::name::{NamePattern, ResourceName};
 use crate::model::numbers::Bounds;
 use crate::model::outcome::{Refusal, ResourceView};
 use crate::model::patch::Patch;
@@ -29,6 +30,7 @@ use crate::state::State;
 use crate::state::resource::ResourceRecord;
 use crate::state::templates::Own;
 
+use loss::Discards;
 pub(crate) use reach::{Reach, Successor};
 
 /// An edit whose own name has been checked.
@@ -46,13 +48,6 @@ pub struct Review {
     pub(crate) reach: Option<Reach>,
 }
 
-/// The limits whose usage an edit may discard.
-#[derive(Debug, Clone)]
-enum Discards {
-    All,
-    Only(Vec<LimitName>),
-}
-
 impl State {
     /// Checks an edit against the definition and the usage of its own name.
     ///
@@ -66,10 +61,7 @@ impl State {
             (true, None) => None,
             (_, pattern) => self.template_above(&edit.resource, pattern).map(|it| &*it.record),
         };
-        let discards = match edit.discard_usage {
-            true => Discards::All,
-            false => Discards::Only(edit.change.removed_limits()),
-        };
+        let discards = Discards::of(edit);
         check_precondition(edit, found, above)?;
         if let Change::Put { pattern, .. } = &edit.change {
             let id = found.and_then(|_| self.find_resource(&edit.resource));
@@ -126,9 +118,7 @@ impl State {
         }
 
         let defined = found.filter(|record| record.instance().is_none());
-        // A patch of a spec from below level 10 confirms its fields, and attaches it to its template.
-        let attaches = own.above.is_some() && matches!(edit.change, Change::Patch { .. });
-        let is_same = defined.filter(|it| !attaches || it.own().is_some()).is_some_and(|record| {
+        let is_same = defined.is_some_and(|record| {
             let plan = record.own().and_then(|own| own.plan.as_ref());
             (&*record.spec, plan) == (&spec, own.plan.as_ref())
                 && record.definition().paths() == own.definition.paths()
@@ -164,14 +154,18 @@ impl State {
         let plan = match plan {
             Patch::Keep => found.and_then(|record| record.own()?.plan.clone()),
             Patch::Reset => None,
-            Patch::Set(plan) => Some(self.check_plan(edit, plan, above)?),
+            Patch::Set(plan) => Some(self.check_plan(edit, plan, above).map(|()| plan.clone())?),
         };
         let mut own =
             Own { above: above.and_then(ResourceRecord::as_above), plan, ..Own::default() };
         let inherited = own.inherited(|template| self.full_definition(template));
         let has_parent = own.above.is_some() || own.plan.is_some();
 
-        let before = found.map(ResourceRecord::definition).unwrap_or_default();
+        let before = match found {
+            Some(record) if record.own().is_some() => record.definition(),
+            Some(record) => Arc::new(Arc::unwrap_or_clone(record.definition()).opened(&inherited)),
+            None => Arc::default(),
+        };
         let definition = match &edit.change {
             Change::Put { definition, omitted: Omitted::Kept, .. }
                 if !has_parent && definition.limits == Entries::default() =>
@@ -188,10 +182,12 @@ impl State {
             Change::Patch { follow, .. } if !follow.is_empty() && !has_parent => {
                 return Err(invalid("follow", "needs a template or a plan to follow"));
             }
-            Change::Patch { follow, patch, .. } => {
+            Change::Patch { follow, patch, added, .. } => {
                 let patch =
                     found.or(above).map_or(patch.clone(), |it| it.spec.keeping_bounds(patch));
-                before.patched(follow, &patch, &inherited).map_err(Refusal::InvalidResource)?
+                before
+                    .patched(follow, &patch, added, &inherited)
+                    .map_err(Refusal::InvalidResource)?
             }
             Change::Delete { .. } => Definition::default(),
         };
@@ -200,36 +196,12 @@ impl State {
         if let Some(record) = found.filter(|_| matches!(edit.change, Change::Patch { .. })) {
             own.definition.check_pace(&record.spec, &spec).map_err(Refusal::InvalidResource)?;
         }
+        let old_plan = found.and_then(|record| record.own()?.plan.as_ref());
+        if let Some(plan) = own.plan.as_ref().filter(|plan| Some(*plan) != old_plan) {
+            let before = found.or(above).map(|record| &*record.spec);
+            self.check_joining(edit, plan, &own.definition, (before, &spec))?;
+        }
         Ok((own, spec))
-    }
-
-    fn check_plan(
-        &self,
-        edit: &Edit,
-        plan: &ResourceName,
-        above: Option<&ResourceRecord>,
-    ) -> Result<ResourceName, Refusal> {
-        if edit.resource.is_template() {
-            return Err(invalid("plan", "is only for resources"));
-        }
-        let bad = |why| Err(invalid("plan", format!("is {}, which {why}", plan.template_name())));
-        // A read of the member would show the settings of a template outside the key's scope.
-        let is_allowed = |it: &&ResourceRecord| {
-            plan.is_template() && it.pattern().is_none_or(|all| edit.may_reach(all.as_str()))
-        };
-        let Some(record) = self.template_named(plan).filter(is_allowed) else {
-            return bad("is no template of this placement");
-        };
-        let hides = |above: &ResourceRecord| {
-            (record.spec.budgets.is_empty() && !above.spec.budgets.is_empty())
-                || (record.spec.prices.is_empty() && !above.spec.prices.is_empty())
-        };
-        if record.own().is_none() && above.is_some_and(hides) {
-            return bad(
-                "was stored below feature level 10, and so would take away budgets or prices. Apply its file again first",
-            );
-        }
-        Ok(plan.clone())
     }
 
     /// Says where an invalid field comes from, if the name has inherited it.
@@ -269,38 +241,6 @@ impl State {
             return edits.version;
         }
         self.records.resources.iter().map(|(_, record)| record.version).max().unwrap_or(0)
-    }
-
-    fn check_loss(
-        &self,
-        record: &ResourceRecord,
-        after: Option<&ResourceSpec>,
-        discards: &Discards,
-    ) -> Result<(), Refusal> {
-        self.loss(record, after, discards).map_or(Ok(()), |it| Err(Refusal::UsageLoss(it.into())))
-    }
-
-    /// The usage that a resource would lose under another spec, or without any if it is deleted.
-    fn loss(
-        &self,
-        record: &ResourceRecord,
-        after: Option<&ResourceSpec>,
-        discards: &Discards,
-    ) -> Option<Loss> {
-        let Discards::Only(removed) = discards else { return None };
-        let spec = after.map_or_else(Cow::default, Cow::Borrowed);
-        let lost = record.spec.lost_in(&spec, self.level());
-        let limits =
-            record.limits().filter(|it| lost.contains(it.name) && !removed.contains(it.name));
-        let usage = limits.map(|limit| {
-            let used = limit.counter.used(limit.spec.rule, self.now());
-            (limit.name.clone(), limit.spec.cost.clone(), used)
-        });
-        let usage: Vec<_> = usage.filter(|(.., used)| *used > 0).collect();
-        let is_paused = after.is_none()
-            && record.pause.as_ref().is_some_and(|pause| pause.manual_until > self.now());
-        let resource = record.name.clone();
-        (is_paused || !usage.is_empty()).then_some(Loss { resource, usage, is_paused, others: 0 })
     }
 }
 

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use super::loss::Discards;
 use super::scope::check_member;
-use super::{Discards, Review, resolve};
+use super::{Review, resolve};
 use crate::caps;
 use crate::collections::prefixes::under;
 use crate::model::condition::BudgetScope;
@@ -118,10 +119,10 @@ impl State {
 
         let spec_of = |name| self.template_named(name).map(|record| &*record.spec);
         let loses = |before: Option<&ResourceSpec>, after| {
-            before.is_some_and(|before| !before.lost_in(after, self.level()).is_empty())
+            before.is_some_and(|before| reach.discards.may_lose(before, after, self.level()))
         };
         let heir = heir.map(|heir| &*heir.spec);
-        reach.has_instances = matches!(reach.discards, Discards::Only(_))
+        reach.has_instances = !matches!(reach.discards, Discards::All)
             && ((reach.is_delete() && heir.is_none_or(|heir| loses(spec_of(template), heir)))
                 || reach
                     .successors

@@ -13,7 +13,7 @@ use crate::model::stored::stored;
 /// The name and the `match` of a template.
 pub(crate) type Above = (ResourceName, NamePattern);
 
-/// The fields that a name has of its own, and the templates that supply the others.
+/// A name's own fields, and the templates that supply the others.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Own {
     pub definition: Arc<Definition>,

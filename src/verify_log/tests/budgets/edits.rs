@@ -19,12 +19,17 @@ pub(super) fn put(target: &str, spec: &ResourceSpec) -> Change {
 pub(super) fn set_quota(quota: u64) -> Change {
     let limit = LimitPatch { quota: Patch::Set(quota), ..LimitPatch::default() };
     let patch = ResourcePatch { limits: [(name("cap"), Some(limit))].into(), ..Default::default() };
-    Change::Patch { follow: [].into(), patch, plan: Patch::Keep }
+    Change::Patch { follow: [].into(), added: Default::default(), patch, plan: Patch::Keep }
 }
 
 /// Returns a patch that sets only the plan.
 pub(super) fn set_plan(plan: Patch<ResourceName>) -> Change {
-    Change::Patch { follow: [].into(), patch: ResourcePatch::default(), plan }
+    Change::Patch {
+        follow: [].into(),
+        added: Default::default(),
+        patch: ResourcePatch::default(),
+        plan,
+    }
 }
 
 impl Group {
@@ -35,7 +40,7 @@ impl Group {
         Command::Edit(EditCommand { attempt, discard_usage: true, ..edit }.into())
     }
 
-    /// Applies an edit in an entry of its own. It must succeed.
+    /// Applies an edit in a separate entry. It must succeed.
     fn change(&mut self, target: &str, change: Change) {
         let edit = self.edit(target, change);
         assert!(!self.apply(1, vec![edit]).is_empty(), "the edit of {target} changed nothing");
@@ -79,7 +84,12 @@ fn an_idle_override_follows_its_template_and_its_plan_in_both_directions() {
             "pro!" => set_plan(Patch::Set(resource(source))),
             _ => {
                 let patch = ResourcePatch { fail_fast: Patch::Set(true), ..Default::default() };
-                Change::Patch { follow: [].into(), patch, plan: Patch::Keep }
+                Change::Patch {
+                    follow: [].into(),
+                    added: Default::default(),
+                    patch,
+                    plan: Patch::Keep,
+                }
             }
         };
         group.change("model:a", change);

@@ -185,6 +185,8 @@ class ResourceChanges(TypedDict, total=False):
     lanes: Optional[Mapping[str, Optional[LaneChanges]]]
     budgets: Optional[Sequence[str]]
     shadow_budgets: Optional[Sequence[str]]
+    add_budgets: Sequence[str]
+    add_shadow_budgets: Sequence[str]
     prices: Optional[Mapping[str, Optional[Amount]]]
     usage_days: Optional[int]
     regional_copies: Optional[bool]
