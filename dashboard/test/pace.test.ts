@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { fallback_cases } from "../../sdk/conformance/preset_cases.json";
+import { plain_cases } from "../../sdk/conformance/preset_cases.json";
 import type { Limit, LimitStats, LogEvent, Resource, ResourceStats } from "../src/api/types.ts";
 import { blocking, pieces, plain } from "../src/words/blocks.ts";
 import { draftOf, type Edits, type LimitDraft, preview } from "../src/words/change.ts";
@@ -50,10 +50,8 @@ function form(id: string, draft: Partial<Draft>) {
   return make(SHAPES.find((shape) => shape.id === id) as Shape, { ...EMPTY_DRAFT, name: "a", ...draft });
 }
 
-test.each(fallback_cases)("the plain form of a preset: $name", ({ resource, fallback }) => {
-  expect(plainForm(resource as unknown as Definition)).toEqual(
-    fallback === "needs_upgrade" ? "needs_quotas" : fallback,
-  );
+test.each(plain_cases)("the plain form of a preset: $name", ({ resource, plain }) => {
+  expect(plainForm(resource as unknown as Definition)).toEqual(plain);
 });
 
 test("an open quota is shown as a number only if the resource is not adaptive", () => {

@@ -11,7 +11,7 @@ export interface Preset {
   limits: Record<string, Template>;
   settings: { feedback: Feedback; usage_days: number };
   /** The differences of the definition that is not adaptive. */
-  fallback: { burst_ms: Record<string, number>; headroom_percent: number };
+  plain: { burst_ms: Record<string, number>; headroom_percent: number };
 }
 
 export interface Definition {
@@ -55,26 +55,26 @@ function matchingLimits(preset: Preset, { limits }: Definition): [string, Limit]
 }
 
 /** Returns the form of a preset that is not adaptive, or null if the definition is no adaptive preset. */
-export function plainForm<T extends Definition>(definition: T): T | "needs_quotas" | null {
+export function plainForm<T extends Definition>(definition: T): T | "needs_pace" | null {
   const { adaptive, ...feedback } = definition.feedback ?? {};
   const [best] = Object.values(PRESETS)
     .map((preset) => ({ preset, matching: matchingLimits(preset, definition) }))
     .sort(
       (a, b) =>
         b.matching.length - a.matching.length ||
-        b.preset.fallback.headroom_percent - a.preset.fallback.headroom_percent,
+        b.preset.plain.headroom_percent - a.preset.plain.headroom_percent,
     );
   if (!adaptive || !best?.matching.length) return null;
   const { preset, matching } = best;
-  if (matching.every(([, limit]) => limit.quota >= OPEN_QUOTA)) return "needs_quotas";
+  if (matching.every(([, limit]) => limit.quota >= OPEN_QUOTA)) return "needs_pace";
 
   const limits = { ...definition.limits };
   for (const [name, limit] of matching) {
-    const burst_ms = preset.fallback.burst_ms[name];
+    const burst_ms = preset.plain.burst_ms[name];
     if (burst_ms) limits[name] = expand({ ...limit, burst_ms }, limit.quota);
   }
   if (feedback.headroom_percent === preset.settings.feedback.headroom_percent) {
-    feedback.headroom_percent = preset.fallback.headroom_percent;
+    feedback.headroom_percent = preset.plain.headroom_percent;
   }
   const plain = { ...definition, limits, feedback };
   if (plain.usage_days === preset.settings.usage_days) delete plain.usage_days;

@@ -259,7 +259,7 @@ export function make(shape: Shape, draft: Draft): Made {
   } else {
     // The bursts of a preset are safe only under a pace. Its daily usage is kept.
     const plain = plainForm(body);
-    if (plain === "needs_quotas") errors[shape.fields[0]?.key ?? ""] ??= "Set at least one quota.";
+    if (plain === "needs_pace") errors[shape.fields[0]?.key ?? ""] ??= "Set at least one quota.";
     else body = { ...body, ...plain };
   }
   if (draft.placement) body.placement = draft.placement;
