@@ -3,7 +3,6 @@
 # release name or the cluster name.
 #
 # Anyone who can read the Secret, or request a certificate from this CA, can act as any node.
-# Nodes of version 0.1 read only the first URI, so upgrade them first.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata: {name: ratequeue-self-signed}

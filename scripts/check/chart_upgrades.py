@@ -1,4 +1,4 @@
-"""Checks that the Helm chart upgrades the installations of earlier releases. deploy.py runs it."""
+"""Checks that the Helm chart upgrades an installation of the previous release. deploy.py runs it."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ RELEASES = ROOT / "tests/compat/releases"
 
 Object = dict[str, Any]
 
-# The constraint over machines of a new installation, of 082aae7, and of oneNodePerMachine=false.
+# The constraint over machines of a new installation, of one without minDomains, and of oneNodePerMachine=false.
 EXCLUSIVE: Object = {"whenUnsatisfiable": "DoNotSchedule", "nodeTaintsPolicy": "Honor", "minDomains": 5}
 EVEN: Object = {"whenUnsatisfiable": "DoNotSchedule", "nodeTaintsPolicy": "Honor"}
 PREFERRED: Object = {"whenUnsatisfiable": "ScheduleAnyway"}
@@ -40,23 +40,19 @@ def reused_values() -> Iterator[tuple[str, Any, Any]]:
         new = stateful_set(chart.render(same, name="rq", namespace="default"))
         bare = stateful_set(chart.render({"podSecurityContext": None}, name="rq", namespace="default"))
     yield "a context that null removes", pod(bare)["securityContext"], {}
-    for file in sorted(RELEASES.glob("*.values.yaml")):
-        yield f"the defaults of {file.name}", reuse(file, same), new
-
-    old = RELEASES / "082aae7.values.yaml"
-    yield "the constraint of 082aae7", constraint(reuse(old, {})), EVEN
-    changes = {"podSecurityContext": {"runAsUser": None, "fsGroup": 7}, "updateStrategy": {"type": "OnDelete"}}
-    changed = reuse(old, same | changes)
-    context = {key: value for key, value in pod(new)["securityContext"].items() if key != "runAsUser"}
-    yield "a changed context", pod(changed)["securityContext"], context | {"fsGroup": 7}
-    yield "a changed strategy", changed["spec"]["updateStrategy"], {"type": "OnDelete"}
-    yield "a changed tag", pod(reuse(old, {"image": {"tag": "new"}}))["containers"][0]["image"], "ratequeue:new"
+    [file] = RELEASES.glob("*.values.yaml")
+    yield f"the defaults of {file.name}", reuse(file.read_text(), same), new
+    try:
+        outcome = str(reuse("{replicas: 3, certs: ratequeue-certs, storage: {size: 1Gi}}", same))
+    except helm.HelmError as error:
+        outcome = str(error)
+    yield "advice for values without the defaults", "--reset-then-reuse-values" in outcome, True
 
 
-def reuse(defaults: Path, values: Object) -> Object:
+def reuse(defaults: str, values: Object) -> Object:
     with tempfile.TemporaryDirectory() as directory:
         shutil.copytree(CHART, directory, dirs_exist_ok=True)
-        shutil.copy(defaults, Path(directory, "values.yaml"))
+        Path(directory, "values.yaml").write_text(defaults)
         with helm.Chart.load(directory) as chart:
             return stateful_set(chart.render(values, name="rq", namespace="default"))
 
@@ -68,6 +64,7 @@ def installed_constraints() -> Iterator[tuple[str, Any, Any]]:
         (EXCLUSIVE, {}, EXCLUSIVE),
         (EXCLUSIVE | {"minDomains": 3}, {}, EXCLUSIVE),
         (EVEN, {}, EVEN),
+        (None, {"oneNodePerMachine": None}, EXCLUSIVE),
         (PREFERRED, {}, PREFERRED),
         (EVEN, {"oneNodePerMachine": True}, EXCLUSIVE),
         (EXCLUSIVE, {"oneNodePerMachine": False}, PREFERRED),

@@ -25,51 +25,17 @@
 {{- end }}
 
 {{/*
-The value named .key, as JSON. `helm upgrade --reuse-values` replaces values.yaml with that of the
-installed chart, so the defaults that chart 0.1.0 lacks are repeated here. They apply only then,
-because otherwise a missing field is one that the user has removed with null.
-*/}}
-{{- define "ratequeue.value" -}}
-{{- $value := get .Values .key | default dict -}}
-{{- if not (and (hasKey .Values "oneNodePerMachine") (hasKey .Values "updateStrategy") (hasKey .Values "runtimeClassName")) -}}
-{{- $merged := get (include "ratequeue.defaults" . | fromYaml) .key -}}
-{{- range $field, $given := $value }}{{ $_ := set $merged $field $given }}{{ end -}}
-{{- $value = $merged -}}
-{{- end -}}
-{{ include "ratequeue.withoutNulls" $value }}
-{{- end }}
-
-{{- define "ratequeue.defaults" -}}
-image: {repository: ratequeue}
-updateStrategy:
-  type: RollingUpdate
-  rollingUpdate: {maxUnavailable: 1}
-podSecurityContext:
-  runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
-{{- end }}
-
-{{/*
 How pods are spread over machines:
   exclusive  never two on one machine
-  even       two on one machine only if there are too few machines, as in chart 0.1.0
+  even       two on one machine only if there are too few machines
   preferred  apart if the scheduler can
 */}}
 {{- define "ratequeue.spread" -}}
 {{- $spread := "exclusive" -}}
-{{- if not (hasKey .Values "oneNodePerMachine") -}}
-{{- $spread = "even" -}}
-{{- else if not .Values.oneNodePerMachine -}}
+{{- $setting := toString .Values.oneNodePerMachine -}}
+{{- if eq $setting "false" -}}
 {{- $spread = "preferred" -}}
-{{- else if eq (toString .Values.oneNodePerMachine) "auto" -}}
+{{- else if ne $setting "true" -}}
 {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "ratequeue.name" .) -}}
 {{- range dig "spec" "template" "spec" "topologySpreadConstraints" list $installed -}}
 {{- if and (eq .topologyKey "kubernetes.io/hostname") (not .minDomains) -}}

@@ -1,6 +1,10 @@
 {{- $name := include "ratequeue.name" . -}}
 {{- $spread := include "ratequeue.spread" . -}}
-{{- $update := include "ratequeue.value" (dict "Values" .Values "key" "updateStrategy") | fromJson -}}
+{{- $update := .Values.updateStrategy | default dict -}}
+{{- /* --reuse-values keeps the values.yaml of the first installation, which may lack the security contexts. */ -}}
+{{- if not (or (hasKey .Values "schedulerName") (hasKey .Values "runtimeClassName")) -}}
+{{- fail "The reused values lack this chart's defaults. Upgrade once with --reset-then-reuse-values." -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -38,7 +42,7 @@ spec:
       automountServiceAccountToken: false
       # Service links would add environment variables that start with RATEQUEUE_.
       enableServiceLinks: false
-      securityContext: {{ include "ratequeue.value" (dict "Values" .Values "key" "podSecurityContext") }}
+      securityContext: {{ include "ratequeue.withoutNulls" .Values.podSecurityContext }}
       {{- if .Values.topologySpreadConstraints }}
       topologySpreadConstraints: {{ toJson .Values.topologySpreadConstraints }}
       {{- else }}
@@ -71,7 +75,7 @@ spec:
           {{- if kindIs "string" .Values.image }}
           image: {{ quote .Values.image }}
           {{- else }}
-          {{- $image := include "ratequeue.value" (dict "Values" .Values "key" "image") | fromJson }}
+          {{- $image := .Values.image }}
           image: "{{ $image.repository }}:{{ $image.tag | default .Chart.AppVersion }}"
           {{- with $image.pullPolicy }}
           imagePullPolicy: {{ . }}
@@ -123,7 +127,7 @@ spec:
             timeoutSeconds: 2
             failureThreshold: 2
           resources: {{ toJson .Values.resources }}
-          securityContext: {{ include "ratequeue.value" (dict "Values" .Values "key" "securityContext") }}
+          securityContext: {{ include "ratequeue.withoutNulls" .Values.securityContext }}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: cluster, mountPath: /etc/ratequeue, readOnly: true}
