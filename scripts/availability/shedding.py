@@ -1,4 +1,4 @@
-"""Reads the overload metrics of a node. A release before 0.7.0 has none, which counts as 0."""
+"""Reads the overload metrics of a node."""
 
 from __future__ import annotations
 

@@ -6,11 +6,10 @@ schedule.py       turns a case into the calls of each worker
 slowdown.py       builds and controls slowdown.c, the library that slows a node's request thread
 nodes.py          the cluster and its resources
 capacity.py       measures the capacity in a closed loop
-clients.py        builds the current or the released clients
+clients.py        copies and builds the clients
 workers.py        starts the worker processes, and collects their results
 protocol.py       the input and output of a worker
-rebatch_loop.py     sends the batches of a large retry loop
-play.py         starts the calls of a Python worker on time
+replay.py         starts the calls of a Python worker on time
 python_worker.py  the worker of the Python clients
 proxy_worker.py   the worker of the proxy. That of TypeScript is sdk/typescript/test/overload-worker.ts
 batch_loop.py     sends the batches of a large retry loop

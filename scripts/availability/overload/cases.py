@@ -13,7 +13,6 @@ CHOICES: dict[str, tuple[Any, ...]] = {
     "nodes": (1, 3),
     "resource": ("regional", "relayed", "global", "fast"),
     "client": ("blocking", "asyncio", "typescript", "proxy"),
-    "version": ("current", "current", "released"),
     "call": ("try_acquire", "try_acquire", "try_acquire", "acquire"),
     "outage": ("deny", "allow"),
     "factor": (2, 2, 2, 2, 3, 4, 6, 10),
@@ -27,7 +26,7 @@ WARM_UP_S = 4.0
 # The calls that start in this time after the grace period show whether the cluster has recovered.
 MEASURED_S = 8.0
 
-_GRACE_S = {"current": 5.0, "released": 30.0}
+_GRACE_S = 5.0
 _DEFAULTS: dict[str, dict[str, Any]] = {
     "surge": {"event_s": 10},
     "suspension": {"factor": 0},
@@ -52,7 +51,6 @@ class Case:
     nodes: int = 1
     resource: str = "regional"
     client: str = "asyncio"
-    version: str = "current"
     call: str = "try_acquire"
     outage: str = "deny"
     # The load of a surge, as a multiple of the capacity.
@@ -63,22 +61,18 @@ class Case:
     # The tasks of a retry loop, and those of them that run in the client. batch_loop.py runs the others.
     tasks: int = 0
     client_tasks: int = 0
-    # slowdown.py describes these two. A slowdown of 4 leaves a fifth of a core, with which 0.6.0 loses held leases.
+    # slowdown.py describes these two. A slowdown of 4 leaves a fifth of a core.
     model: str = "mixed"
     slowdown: int = 4
 
     @property
     def recovered_s(self) -> float:
         """The time from which calls must succeed again."""
-        return self.event_s + _GRACE_S[self.version]
+        return self.event_s + _GRACE_S
 
     @property
     def end_s(self) -> float:
         return self.recovered_s + MEASURED_S
-
-    @property
-    def needs_baseline(self) -> bool:
-        return (self.version, self.outage) == ("released", "allow")
 
     def __str__(self) -> str:
         return " ".join(f"{name}={value}" for name, value in dataclasses.asdict(self).items() if value)

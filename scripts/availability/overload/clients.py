@@ -1,4 +1,4 @@
-"""Prepares the clients of the work tree or of a release, outside the work tree."""
+"""Prepares a copy of the clients, outside the work tree."""
 
 from __future__ import annotations
 
@@ -8,8 +8,6 @@ from pathlib import Path
 
 from launcher import ROOT
 
-# Release 0.6.0, whose clients have no retry budget.
-RELEASED_COMMIT = "3d48b592"
 PYTHON = ROOT / "sdk/python/.venv/bin/python"
 TYPESCRIPT_MODULES = ROOT / "sdk/typescript/node_modules"
 
@@ -22,16 +20,13 @@ _SOURCES = (
 
 
 class Clients:
-    """A copy of one version's clients, which later edits of the work tree do not affect."""
+    """A copy of the clients, which later edits of the work tree do not affect."""
 
-    def __init__(self, version: str, binary: Path, directory: Path, needs_typescript: bool) -> None:
-        """The binary provides the proxy."""
+    def __init__(self, binary: Path, directory: Path, needs_typescript: bool) -> None:
+        """The binary provides the nodes and the proxy."""
         self.binary, self._directory = binary, directory
         directory.mkdir()
-        if version == "released":
-            pack = ["git", "archive", RELEASED_COMMIT, *_SOURCES]
-        else:
-            pack = ["tar", "-c", "--exclude=__pycache__", *_SOURCES]
+        pack = ["tar", "-c", "--exclude=__pycache__", *_SOURCES]
         archive = subprocess.run(pack, cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
         subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
         if needs_typescript:

@@ -1,6 +1,6 @@
-"""Plays a case and its references at the same time, so that the machine's other load affects all of them alike.
+"""Plays a case and its oracle at the same time, so that the machine's other load affects both alike.
 
-The "oracle" is the same run without the event. The "baseline" is the same run on the nodes of an older binary.
+The "oracle" is the same run without the event.
 """
 
 from __future__ import annotations
@@ -128,10 +128,10 @@ class Run:
         record.violations += safety.log_violations(nodes.binary, self._directory)
 
 
-def play(case: Case, binaries: dict[str, Path], clients: Clients, directory: Path) -> dict[str, Record]:
-    """Returns a record for each name in `binaries`. All runs get the load that the capacity of "run" determines."""
+def play(case: Case, names: tuple[str, ...], clients: Clients, directory: Path) -> dict[str, Record]:
+    """Returns a record for each name. All runs get the load that the capacity of "run" determines."""
     with contextlib.ExitStack() as stack, ThreadPoolExecutor() as pool:
-        runs = {name: Run(stack, case, binary, clients, directory / name) for name, binary in binaries.items()}
+        runs = {name: Run(stack, case, clients.binary, clients, directory / name) for name in names}
         list(pool.map(lambda run: run.nodes.set_up(), runs.values()))
         nodes = runs["run"].nodes
         address = nodes.addresses[nodes.contacted()]

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Overloads slowed nodes on loopback, and checks that the overload ends when the load does.
 
-    scripts/availability/overload/sweep.py --seeds 40 --baseline BINARY_OF_0.6.0
-    scripts/availability/overload/sweep.py --seed 7 --version current --keep
-    scripts/availability/overload/sweep.py --event retry_loop --event-s 20 --client-tasks 1024 --version current
-    scripts/availability/overload/sweep.py --event surge --factor 2 --nodes 3 --client asyncio --version current
+    scripts/availability/overload/sweep.py --seeds 40
+    scripts/availability/overload/sweep.py --seed 7 --keep
+    scripts/availability/overload/sweep.py --event retry_loop --event-s 20 --client-tasks 1024
+    scripts/availability/overload/sweep.py --event surge --factor 2 --nodes 3 --client asyncio
 
 Exits with 1 if any run violates a guarantee, or if over 5 % of the seeds miss a target. Run sdk/python/install.sh and
 `sdk/typescript/check.sh prepare` first.
@@ -31,7 +31,7 @@ from launcher import Failed, end_on_signals  # noqa: E402
 
 from availability.overload import targets  # noqa: E402
 from availability.overload.cases import CHOICES, Case, draw  # noqa: E402
-from availability.overload.clients import PYTHON, RELEASED_COMMIT, TYPESCRIPT_MODULES, Clients  # noqa: E402
+from availability.overload.clients import PYTHON, TYPESCRIPT_MODULES, Clients  # noqa: E402
 from availability.overload.play import play  # noqa: E402
 from availability.overload.slowdown import MODELS  # noqa: E402
 from availability.targets import Figure  # noqa: E402
@@ -59,13 +59,11 @@ class Verdict:
         return not self.violations and all(figure.is_met for figure in self.figures)
 
 
-def _run_case(args: argparse.Namespace, clients: dict[str, Clients], case: Case) -> Verdict:
+def _run_case(args: argparse.Namespace, clients: Clients, case: Case) -> Verdict:
     verdict = Verdict(Path(tempfile.mkdtemp(prefix=f"overload-{case.seed}-")))
-    binaries = {"run": args.binary}
-    if not args.recovery_only:
-        binaries |= {"oracle": args.binary} | ({"baseline": args.baseline} if case.needs_baseline else {})
+    names = ("run",) if args.recovery_only else ("run", "oracle")
     try:
-        records = play(case, binaries, clients[case.version], verdict.directory)
+        records = play(case, names, clients, verdict.directory)
     except (Failed, OSError, HTTPException) as error:
         verdict.figures.append(Figure(f"the run did not finish: {error!r}", False))
         return verdict
@@ -73,7 +71,7 @@ def _run_case(args: argparse.Namespace, clients: dict[str, Clients], case: Case)
         [targets.recovery(case, records["run"])] if args.recovery_only else targets.judge(case, **records)
     )
     verdict.notes += targets.describe(case, records["run"])
-    for name in sorted(records.keys() - {"baseline"}):
+    for name in sorted(records):
         verdict.violations += [f"{name}: {text}" for text in targets.violations(case, records[name])]
     if verdict.is_met and not args.keep:
         shutil.rmtree(verdict.directory)
@@ -83,7 +81,6 @@ def _run_case(args: argparse.Namespace, clients: dict[str, Clients], case: Case)
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", type=Path, default=Path("target/debug/ratequeue"))
-    parser.add_argument("--baseline", type=Path, help=f"the binary of {RELEASED_COMMIT}, for `--version released`")
     parser.add_argument("--seed", type=int, nargs="+", default=[1], help="the first seed, or several seeds")
     parser.add_argument("--seeds", type=int, default=1, help="the number of seeds from each --seed")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="the most seeds at a time")
@@ -114,24 +111,15 @@ def _arguments() -> tuple[argparse.Namespace, list[Case]]:
         parser.error("the Python client is not installed: run sdk/python/install.sh")
     if any(case.client == "typescript" for case in cases) and not TYPESCRIPT_MODULES.exists():
         parser.error("the TypeScript compiler is not installed: run sdk/typescript/check.sh prepare")
-    if any(case.version == "released" for case in cases) and not args.baseline:
-        parser.error("a seed uses the released clients: pass --baseline, or --version current")
-    for binary in filter(None, (args.binary, args.baseline)):
-        if not binary.is_file():
-            parser.error(f"{binary} does not exist")
+    if not args.binary.is_file():
+        parser.error(f"{args.binary} does not exist")
     return args, cases
 
 
-def _prepare(args: argparse.Namespace, cases: list[Case], directory: Path) -> dict[str, Clients]:
+def _prepare(args: argparse.Namespace, cases: list[Case], directory: Path) -> Clients:
     """Copies the binary and the clients, so that a build or an edit during the sweep changes nothing."""
-    args.binary = Path(shutil.copy(args.binary, directory / "ratequeue"))
-    args.baseline = args.baseline and args.baseline.resolve()
-    binaries = {"current": args.binary, "released": args.baseline}
-    used = {(case.version, case.client) for case in cases}
-    return {
-        version: Clients(version, binaries[version], directory / version, (version, "typescript") in used)
-        for version in {case.version for case in cases}
-    }
+    binary = Path(shutil.copy(args.binary, directory / "ratequeue"))
+    return Clients(binary, directory / "clients", any(case.client == "typescript" for case in cases))
 
 
 def _show(case: Case, verdict: Verdict) -> None:

@@ -23,27 +23,22 @@ _LATENCY_RATIO_MAX = 5
 _LOOP_WORK_MIN = 1.5
 # Up to this multiple of the capacity, the bystanders must keep what they have.
 _MILD_FACTOR = 2
-# Two runs of one binary differ in their degraded leases, so an excess within this share is not a miss.
-_DEGRADED_NOISE = 0.05
 # The time within which the tokens of fast grants have no order.
 _FAST_DISORDER_S = 2.0
 # No client retries an attempt that is quicker.
 _RETRIED_S = 0.45
 
 
-def judge(case: Case, run: Record, oracle: Record, baseline: Record | None = None) -> Iterator[Figure]:
+def judge(case: Case, run: Record, oracle: Record) -> Iterator[Figure]:
     is_mild_surge = case.event == "surge" and case.factor <= _MILD_FACTOR
     yield _oracle(case, oracle)
     yield recovery(case, run)
-    if is_mild_surge and case.version == "current":
+    if is_mild_surge:
         yield _goodput(case, run)
     if case.event == "retry_loop":
         yield _latency(case, run, oracle)
     if is_mild_surge or case.event == "retry_loop":
         yield _kept(run)
-    if baseline:
-        count, allowed = _degraded(run), _degraded(baseline)
-        yield Figure(f"degraded leases: {count}, baseline: {allowed}", count <= allowed * (1 + _DEGRADED_NOISE))
     if shed := sum(probe.status == 429 for probe in run.probes):
         yield Figure(f"{shed} health checks were shed", False)
     if run.metrics.get(shedding.OVERLOADED):
@@ -52,9 +47,7 @@ def judge(case: Case, run: Record, oracle: Record, baseline: Record | None = Non
 
 def violations(case: Case, record: Record) -> Iterator[str]:
     yield from record.violations
-    # The released clients give up on a release, which only costs the slot until its TTL ends. `describe` shows that.
-    if case.version == "current":
-        yield from (f"{name}: {count} leases were leaked" for name, count in _leaked(case, record).items())
+    yield from (f"{name}: {count} leases were leaked" for name, count in _leaked(case, record).items())
     disorder_s = _FAST_DISORDER_S if case.resource == "fast" else 0
     grants = [
         lasting.Grant(
@@ -102,10 +95,6 @@ def _started(record: Record, stream: str, since: float, until: float) -> list[En
 
 def _median_ms(calls: list[Ended]) -> float:
     return 1000 * statistics.median(call.received - call.sent for call in calls)
-
-
-def _degraded(record: Record) -> int:
-    return sum(call.outcome == "degraded" for call in record.calls)
 
 
 def _successes(case: Case, record: Record, since: float) -> Figure:

@@ -13,7 +13,7 @@ from .cases import CHOICES, Case, draw
 from .record import Ended, Probe, Record, Snapshot
 
 SURGE = Case(1)
-LOOP = draw(1, event="retry_loop", version="current")
+LOOP = draw(1, event="retry_loop")
 STANDING = Snapshot(held=["a", "b"], waiting=["c", "d"], terms={"home": 1, "global": 1})
 
 
@@ -52,11 +52,6 @@ class Targets(unittest.TestCase):
     def test_a_late_grant_is_no_success(self) -> None:
         self.assert_misses("recovery", SURGE, steady(bad=range(150, 230), outcome="granted", took=5.1))
 
-    def test_released_clients_have_30_s_and_no_target_during_the_surge(self) -> None:
-        released = replace(SURGE, version="released")
-        self.assert_misses(None, released, steady(bad=range(404)))
-        self.assert_misses("recovery", released, steady(bad=range(405)))
-
     def test_half_of_the_capacity_must_arrive_during_a_mild_surge(self) -> None:
         self.assert_misses(None, SURGE, steady(bad=range(50)))
         self.assert_misses("during the surge", SURGE, steady(bad=range(51)))
@@ -88,18 +83,6 @@ class Targets(unittest.TestCase):
                 self.assert_misses(text, SURGE, run)
                 self.assert_misses(text, LOOP, run)
                 self.assert_misses(None, replace(SURGE, factor=3), run)
-
-    def test_degraded_leases_are_compared_with_the_baseline(self) -> None:
-        case = replace(SURGE, version="released", outage="allow")
-        baseline, within_noise, more = (steady(bad=range(count), outcome="degraded") for count in (100, 105, 106))
-        self.assert_misses(None, case, within_noise, baseline=baseline)
-        self.assert_misses("degraded", case, more, baseline=baseline)
-        self.assert_misses("degraded", case, steady(bad=range(1), outcome="degraded"), baseline=steady())
-
-    def test_a_leak_of_a_released_client_is_shown_but_no_violation(self) -> None:
-        case, run = replace(SURGE, version="released"), steady(leaked={"main": 1})
-        self.assertIn("leases left at the end: {'main': 1}", targets.describe(case, run))
-        self.assertEqual(list(targets.violations(case, run)), [])
 
     def test_the_oracle_must_be_undisturbed(self) -> None:
         elected = steady(after=STANDING._replace(terms={"home": 2}))
