@@ -172,7 +172,7 @@ def worker(caller: Caller, url: str, resource: str, **variables: str) -> Iterato
 
 
 def create_preset(binary: Path, url: str, name: str, *flags: str) -> None:
-    # This waits for the feature level, without which the preset would take an older form.
+    # This waits until the cluster serves requests.
     limits = {"rpm": {"kind": "rate", "quota": 1, "window_ms": 60_000}}
     systems.put_resource(url, f"{name}-ready", {"limits": limits, "feedback": {"adaptive": True}})
     command = [

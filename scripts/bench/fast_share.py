@@ -65,7 +65,7 @@ def _run(url: str, workload: Workload) -> list[bool]:
 
 def targets(binary: Path) -> Iterator[Target]:
     with clusters.cluster(binary) as cluster, ThreadPoolExecutor(len(WORKLOADS)) as pool:
-        # This waits for the feature level, without which the preset would take an older form.
+        # This waits until the cluster serves requests.
         limits = {"rpm": {"kind": "rate", "quota": RPM, "window_ms": 60_000}}
         systems.put_resource(f"http://{cluster.places[0]}", "ready", {"limits": limits, "feedback": {"adaptive": True}})
         url = str(cluster.leader()[1])

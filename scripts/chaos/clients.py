@@ -267,16 +267,14 @@ class Client:
         # Refunds and feedback can keep every burst of an adaptive resource below its quota, so its first burst has neither.
         is_filling = resource.is_fast and resource.is_adaptive and time.monotonic() < self._first_burst_ended + _FIRST_BURST_DRAINS_S
         is_corrected = resource.is_corrected and not is_filling
-        # Only groups of feature level 4 report the age of a grant, and only they take feedback.
-        gives_feedback = is_corrected and "granted_ago_ms" in answer.body
         if self.random.random() < (0.5 if is_late else 0.15):
-            extend = {"ttl_ms": self.draw(resource.ttl_ms)} | ({"used": self.random.randint(0, asked + 1)} if gives_feedback else {})
+            extend = {"ttl_ms": self.draw(resource.ttl_ms)} | ({"used": self.random.randint(0, asked + 1)} if is_corrected else {})
             await self.caller.call(self.node(resource), "POST", f"/v1/leases/{lease}/extend", extend, _CALL_S,
                                    do="extend", lease=lease, resource=resource.name, **extend)
             await asyncio.sleep(self.draw(resource.hold_ms) / 1000)
         used = {"used": self.random.randint(0, asked)} if is_corrected and asked else {}
-        await self.release(resource, lease, used | (self.feedback(resource, asked) if gives_feedback else {}))
-        if gives_feedback and self.random.random() < 0.02:
+        await self.release(resource, lease, used | (self.feedback(resource, asked) if is_corrected else {}))
+        if is_corrected and self.random.random() < 0.02:
             await self.pause_for(resource, self.random.randint(20, 300))
 
     def feedback(self, resource: Resource, asked: int) -> dict[str, Any]:

@@ -166,7 +166,7 @@ def workload_of(scenario: Scenario, stage: Stage, clients: int) -> Workload:
 
 
 def adaptive_resources(scenario: Scenario, stage: Stage) -> list[Resource]:
-    if scenario.is_quiet or scenario.has_sharing or scenario.has_older_node:
+    if scenario.is_quiet or scenario.has_sharing:
         return []
     prefix = "" if scenario.regions == ONE_REGION else f"{stage.group}."
     both = adaptive_workload.committed(stage.group, prefix, scenario.rate)
@@ -174,7 +174,7 @@ def adaptive_resources(scenario: Scenario, stage: Stage) -> list[Resource]:
 
 
 def fast_resources(scenario: Scenario, stage: Stage) -> list[Resource]:
-    if scenario.is_quiet or scenario.has_sharing or scenario.has_older_node:
+    if scenario.is_quiet or scenario.has_sharing:
         return []
     if scenario.regions != ONE_REGION:
         return [stage.random.choice([*fast(placement, f"{placement}."), adaptive_workload.fast(placement, f"{placement}.")])
