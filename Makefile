@@ -8,8 +8,9 @@ DATA ?= ratequeue-data
 CONFIG ?= cluster-configs/one-region.toml
 
 PYTEST = target/tools/python/bin/python -B -m pytest -q -p no:cacheprovider
-PYTEST_DOCS = RATEQUEUE_BIN=$${RATEQUEUE_BIN:-target/debug/ratequeue} sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider tests/docs
-PYTEST_BILLING = RATEQUEUE_BIN=$${RATEQUEUE_BIN:-target/debug/ratequeue} sdk/python/.venv/bin/python -B -m pytest -q -rP -p no:cacheprovider tests/billing
+PYTEST_SDK = RATEQUEUE_BIN=$${RATEQUEUE_BIN:-target/debug/ratequeue} sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider
+PYTEST_DOCS = $(PYTEST_SDK) tests/docs
+PYTEST_BILLING = $(PYTEST_SDK) -rP tests/billing
 
 .PHONY: $(shell sed -nE 's/^([a-z-]+):.*/\1/p' Makefile)
 
@@ -96,7 +97,7 @@ test-python: ## Run the Python client's quick tests
 test-typescript: ## Run the TypeScript client's quick tests
 	sdk/typescript/check.sh test
 
-test-compat: ## Open the data of each release, and compare its APIs with the current ones
+test-compat: ## Open the data of each release, and compare the previous release's APIs with the current ones
 	scripts/venv.sh
 	$(PYTEST) tests/compat
 
@@ -165,7 +166,7 @@ test-sim: ## Test the chaos checker, and run a few simulations and one surge
 	sdk/python/install.sh
 	scripts/availability/sweep.py --seed 2 3 48
 	scripts/availability/overload/sweep.py --recovery-only --model post --event surge --factor 2 --nodes 1 --resource regional \
-	  --client blocking --instances 1 --version current --call try_acquire --outage deny
+	  --client blocking --instances 1 --call try_acquire --outage deny
 
 lint-dependencies: ## Check the licenses and sources of the dependencies
 	scripts/check/deny.sh
@@ -217,7 +218,7 @@ test-release: setup-system ## Test the packages and the npm tarball, and run the
 ##@ Tier 4: long runs
 
 # .github/workflows/nightly.yml runs each of these targets as a job.
-NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-workerd test-wan test-upgrade test-released-clients test-kubernetes test-monitoring test-pace test-distance test-availability test-overload aging billing definitions sim fuzz members chaos-night mutants
+NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-workerd test-wan test-upgrade test-previous test-kubernetes test-monitoring test-pace test-distance test-availability test-overload aging billing definitions sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
@@ -251,28 +252,24 @@ test-wan: debug-build ## Run the operator's commands with TLS and keys across di
 	sdk/python/install.sh
 	sdk/python/.venv/bin/python -B -m pytest -q -rP -p no:cacheprovider tests/wan
 
-test-upgrade: debug-build ## Upgrade a cluster of each release under load, and roll it back
-	scripts/members/upgrade.py --from 9fc67b17
-	scripts/members/upgrade.py --from 3d48b592
-	scripts/members/upgrade.py --from 63cc6bdd
-	scripts/members/upgrade.py --from 61151e66
-	scripts/members/upgrade.py --from 1a4e3413
-	scripts/members/upgrade.py --from 794779a
-	scripts/members/upgrade.py --from 082aae7
-	scripts/members/upgrade_66656ad.py
+PREVIOUS = $(shell cat tests/compat/releases/previous-commit)
+
+test-upgrade: debug-build ## Upgrade a cluster of the previous release under load, and roll it back
+	scripts/members/upgrade.py --from $(PREVIOUS)
+
+test-previous: debug-build ## Run the examples of the previous release's manual, and its clients
+	sdk/python/install.sh
+	sdk/typescript/check.sh prepare
+	$(PYTEST_SDK) -o 'pythonpath=../../sdk/python/examples ../testnet' tests/compat/previous_clients.py
+	tests/compat/previous_manual.py
 
 test-kubernetes: debug-build ## Install, upgrade, scale and restore the Helm chart on a real control plane (needs root)
 	tests/kubernetes/run.sh
 
-test-monitoring: debug-build ## Test the alerts and panels with Prometheus, and the cost of a scrape
+test-monitoring: debug-build ## Test the alerts and panels with Prometheus
 	scripts/setup.sh monitoring
 	sdk/python/install.sh
 	sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider tests/monitoring
-	PYTHONPATH=tests/testnet:scripts/members python3 -B tests/monitoring/scrape_cost.py
-
-test-released-clients: debug-build ## Run each release's client tests against the current clients and server
-	tests/compat/released_suites.py
-	sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider -o 'pythonpath=../../sdk/python/tests ../testnet' tests/compat/released_budgets.py
 
 test-pace: setup-test ## Run the pace beside no limiter, against SEEDS=500 simulated providers and workloads
 	RATEQUEUE_PACE_SEED=$(or $(SEED),10000) RATEQUEUE_PACE_SEEDS=$(or $(SEEDS),500) $(CARGO) test --workspace --locked --test simulations --lib ::sweep:: -- --show-output
@@ -280,8 +277,8 @@ test-pace: setup-test ## Run the pace beside no limiter, against SEEDS=500 simul
 test-distance: debug-build ## Run SEEDS=200 simulated workloads across distant regions, beside their round trips
 	scripts/distance/sweep.py --seed $(or $(SEED),10000) --seeds $(or $(SEEDS),200) --binary target/debug/ratequeue
 
-# Builds release 0.6.0, as test-upgrade does, and prints the path of its binary.
-BASELINE = PYTHONPATH=scripts/members python3 -B -c 'import upgrade; print(upgrade.build("3d48b592"))' | tail -n 1
+# Builds the previous release, as test-upgrade does, and prints the path of its binary.
+BASELINE = PYTHONPATH=scripts/members python3 -B -c 'import upgrade; print(upgrade.build("$(PREVIOUS)"))' | tail -n 1
 
 # The five real seeds are one of each row. They use the debug build, so that the baseline needs as much CPU time.
 test-availability: debug-build release-build ## Simulate SEEDS=100 lasting faults, and run five on real processes (needs root)
@@ -293,7 +290,7 @@ test-availability: debug-build release-build ## Simulate SEEDS=100 lasting fault
 test-overload: debug-build ## Take slowed nodes above their capacity and back, with every client: SEEDS=40
 	sdk/python/install.sh
 	sdk/typescript/check.sh prepare
-	scripts/availability/overload/sweep.py --seed $(or $(SEED),10000) --seeds $(or $(SEEDS),40) $(if $(JOBS),--jobs $(JOBS)) --baseline "$$($(BASELINE))"
+	scripts/availability/overload/sweep.py --seed $(or $(SEED),10000) --seeds $(or $(SEEDS),40) $(if $(JOBS),--jobs $(JOBS))
 
 aging: release-build ## Take a node through 900 simulated days, and check that nothing keeps growing
 	scripts/venv.sh

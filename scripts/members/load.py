@@ -28,6 +28,8 @@ class Load:
     def __init__(self, cluster: Cluster, seed: int) -> None:
         self.breaches: list[str] = []
         self.granted: Counter[str] = Counter()
+        # Acquires that ended without a grant, after an attempt that may have taken effect.
+        self.unknown: Counter[str] = Counter()
         self.held_max: Counter[str] = Counter()
         self._held: Counter[str] = Counter()
         self._cluster, self._seed = cluster, seed
@@ -80,17 +82,21 @@ class Load:
     def _acquire(self, placement: str, chance: random.Random, ending: threading.Event) -> str | None:
         key = str(uuid.UUID(int=chance.getrandbits(128)))
         body = {"wait_ms": _WAIT_MS, "hold_ms": _WAIT_MS, "ttl_ms": _TTL_MS}
+        is_unknown = False
         while True:
             status, answer = self._anywhere(chance, "POST", f"/v1/resources/load-{placement}/acquire", body, key)
             if status == 200:
                 return str(answer["id"])
             # Ended in the queue, or not granted: the next request.
             if status in (410, 429):
+                with self._lock:
+                    self.unknown[placement] += is_unknown
                 return None
             if status not in (0, 202, 503):
                 self.breaches.append(f"an acquire of load-{placement} was answered {status}: {answer}")
                 ending.set()
                 return None
+            is_unknown |= status != 202 and "ConnectionRefusedError" not in answer
             time.sleep(_PAUSE_S)
 
     def _release(self, lease: str, chance: random.Random) -> None:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Takes three nodes of an earlier version to this one under load, back, and to the end.
+"""Takes three nodes of the previous release to this one under load, back, and to the end.
 
     scripts/members/upgrade.py --from COMMIT [--binary target/debug/ratequeue]
 
@@ -9,10 +9,11 @@ All nodes are upgraded one by one with the feature level held, rolled back, and 
 the earlier version must reject a data directory. If both versions have the same level, a node must instead still be able
 to roll back. Finally the whole cluster restarts from its disks.
 
-Every request must get a response, no lease or usage may be lost, and the limit must hold. Each version verifies a
+Every request must get a response, no lease may be lost, and the limit must hold. The usage must equal the grants that
+the clients received, apart from requests whose outcome they could not know. Each version verifies a
 directory before it starts on it, because the peers would hide a loss. Exits with 1 on a breach.
 
-From feature level 5, the mixed cluster also gets the traffic of tests/compat, and both versions must reach the same digest.
+The mixed cluster also gets the traffic of tests/compat, and both versions must reach the same digest.
 """
 from __future__ import annotations
 
@@ -35,10 +36,7 @@ ROOT = Path(__file__).resolve().parents[2]
 REGION = "eu"
 NODES = (1, 2, 3)
 _RISE_MAX_S = 60.0
-_TRAFFIC_LEVEL = 5
 _TRAFFIC_S = 15
-# An older CLI cannot list the traffic's resources, which have `overdraft`. The changelog of 0.2.0 says so.
-_OVERDRAFT_LEVEL = 4
 # What a process ends with when its folder is not for it.
 _DATA = 78
 # Short, so that every version writes checkpoints and purges its log under load.
@@ -47,12 +45,12 @@ _LIMITS = {"slots": {"kind": "concurrency", "quota": QUOTA},
            "total": {"kind": "rate", "quota": 1_000_000, "window_ms": 3_600_000, "cost": "one"}}
 
 
-def build(commit: str, is_optimized: bool = False) -> Path:
+def build(commit: str) -> Path:
     """The program of a commit. Its libraries are those of every other build, as far as they are the same."""
     git = ["git", "-C", str(ROOT)]
     name = subprocess.run([*git, "rev-parse", "--short=12", f"{commit}^{{commit}}"], check=True, capture_output=True,
                           text=True).stdout.strip()
-    program, tree = ROOT / "target" / "upgrade" / (f"{name}-optimized" if is_optimized else name), ROOT / "target" / "upgrade" / "tree"
+    program, tree = ROOT / "target" / "upgrade" / name, ROOT / "target" / "upgrade" / "tree"
     if program.exists():
         return program
     print(f"upgrade: building {name}", flush=True)
@@ -63,8 +61,7 @@ def build(commit: str, is_optimized: bool = False) -> Path:
     subprocess.run(["tar", "-x", "-m", "-C", str(tree)], input=archive, check=True)
     target = ROOT / "target" / "upgrade" / "build"
     cargo = [os.environ.get("CARGO", "cargo"), "build", "--locked", "--bin", "ratequeue", "--target-dir", str(target)]
-    level = {"CARGO_PROFILE_DEV_OPT_LEVEL": "2"} if is_optimized else {}
-    subprocess.run(cargo, cwd=tree, check=True, env={**os.environ, "CARGO_PROFILE_DEV_DEBUG": "false", **level})
+    subprocess.run(cargo, cwd=tree, check=True, env={**os.environ, "CARGO_PROFILE_DEV_DEBUG": "false"})
     shutil.copy2(target / "debug" / "ratequeue", program)
     return program
 
@@ -106,7 +103,7 @@ class Run:
         known = self._known()
         eventually(f"the feature levels rise to {known}", lambda: set(self._levels().values()) == {known}, _RISE_MAX_S)
         self.load.goes_on(REGION, GLOBAL)
-        self._compare_replicas(has_traffic=levels[REGION] >= _OVERDRAFT_LEVEL)
+        self._compare_replicas()
         if set(levels.values()) != {known}:
             self._is_refused(3)
         else:
@@ -122,8 +119,8 @@ class Run:
         self._run_old_cli()
 
     def _compare_replicas(self, has_traffic: bool = True) -> None:
-        """Nodes 1 and 3 have the same state, after traffic with paces, lanes and budgets if the level allows it."""
-        if has_traffic and self._levels()[REGION] >= _TRAFFIC_LEVEL:
+        """Nodes 1 and 3 have the same state, after traffic with paces, lanes and budgets."""
+        if has_traffic:
             url = f"http://{self._cluster.place(1)}"
             if subprocess.run([sys.executable, "-B", ROOT / "tests/compat/traffic.py", url, str(_TRAFFIC_S)]).returncode:
                 raise Breach("the traffic of tests/compat failed")
@@ -157,13 +154,14 @@ class Run:
             raise Breach(f"`{version.name} verify` of node {node} exited with {done.returncode}: {done.stdout}{done.stderr}")
 
     def _check_usage(self) -> None:
-        """Every grant that a client received is still charged."""
+        """Every grant that a client received is charged once, and nothing else is."""
         for placement, granted in self.load.granted.items():
             _, stats = self._cluster.get(1, f"/v1/resources/load-{placement}/stats")
-            used = stats["limits"]["total"]["used"]
-            print(f"{placement}: {granted} grants, {used} charged", flush=True)
-            if used < granted:
-                raise Breach(f"load-{placement} made {granted} grants, but only {used} are charged")
+            used, unknown = stats["limits"]["total"]["used"], self.load.unknown[placement]
+            ledger = f"load-{placement}: {granted} grants, {unknown} unknown outcomes, {used} charged"
+            print(ledger, flush=True)
+            if not granted <= used <= granted + unknown:
+                raise Breach(ledger)
 
     def _run_old_cli(self) -> None:
         """The CLI of the earlier version works against the upgraded cluster."""

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Records the data and the public surface of a release in tests/compat/releases/NAME.tar.gz.
+"""Records the data, a cluster and the public surface of a release in tests/compat/releases/.
 
     tests/compat/record.py NAME BINARY SOURCE_TREE
 
@@ -11,7 +11,6 @@ from __future__ import annotations
 import json
 import shutil
 import sys
-import tarfile
 import tempfile
 import time
 from pathlib import Path
@@ -19,6 +18,7 @@ from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
 
+import clusters
 import definitions
 import features
 import replay
@@ -28,7 +28,7 @@ import state
 import surface
 import traffic
 from launcher import LocalCluster, Node, run, serve
-from recorded import RELEASES
+from recorded import write_archive
 
 # Before and after the checkpoint. The longest windows last a minute, and a node saves its history once a minute.
 TRAFFIC_S = (10, 75)
@@ -145,7 +145,7 @@ def record_replay(binary: Path, data: Path) -> None:
 def main() -> None:
     name, binary, tree = sys.argv[1], Path(sys.argv[2]).resolve(), Path(sys.argv[3])
     document = json.loads(run(binary, "openapi").stdout)
-    page = next(tree.glob("docs/**/metrics.md"), tree / "docs/reference/metrics.md")
+    page = (tree / "docs/reference/metrics.md").read_text()
     with tempfile.TemporaryDirectory() as directory:
         out = Path(directory)
         facts = record_data(binary, out)
@@ -157,19 +157,11 @@ def main() -> None:
         for data in ("data", "traffic", "removals", "restores", "definitions"):
             record_replay(binary, out / data)
         facts["cli"] = sorted(set(surface.cli(binary)))
-        facts["documented_metrics"] = sorted(surface.documented_metrics(page.read_text())) if page.exists() else []
+        facts["documented_metrics"] = sorted(surface.documented_metrics(page))
         (out / "facts.json").write_text(json.dumps(facts, indent=1))
         (out / "openapi.json").write_text(json.dumps(document))
-
-        def clean(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
-            member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
-            return None if "__pycache__" in member.name else member
-
-        RELEASES.mkdir(exist_ok=True)
-        with tarfile.open(RELEASES / f"{name}.tar.gz", "w:gz") as archive:
-            for path in sorted(out.iterdir()):
-                archive.add(path, path.name, filter=clean)
-            archive.add(tree / "sdk/python/src", "python", filter=clean)
+        write_archive(name, {path.name: path for path in sorted(out.iterdir())})
+    clusters.record(name, binary, binary)
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from launcher import Node
+from launcher import Client
 
 DAY_MS = 86_400_000
 RESOURCES = {"regional": "local", "everywhere": "global"}
@@ -17,7 +17,7 @@ ACQUIRE = {"load": {"input": 100, "output": 10}, "ttl_ms": DAY_MS, "wait_ms": DA
 _LEASE_FIELDS = ("id", "resource", "state", "priority", "load", "charged", "fencing_token", "position", "metadata")
 
 
-def populate(node: Node, names: dict[str, str] = RESOURCES) -> None:
+def populate(node: Client, names: dict[str, str] = RESOURCES) -> None:
     """Gives each resource one released lease, two held ones and three waiters."""
     for name, placement in names.items():
         path = f"/v1/resources/{name}"
@@ -32,7 +32,7 @@ def populate(node: Node, names: dict[str, str] = RESOURCES) -> None:
             node.ok("POST", f"{path}/acquire", body, key=f"{name}-{number}")
 
 
-def read(node: Node, with_keys: bool) -> dict[str, Any]:
+def read(node: Client, with_keys: bool) -> dict[str, Any]:
     """Everything that a restart must preserve, without the values that depend on time."""
     state: dict[str, Any] = {}
     for resource in node.ok("GET", "/v1/resources?limit=1000")["items"]:

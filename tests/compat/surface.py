@@ -92,8 +92,7 @@ def _fields(document: Json, schema: Any, path: str) -> Iterator[str]:
     schema = _resolve(document, schema)
     types = schema.get("type", [])
     yield from (f"{path} is {kind}" for kind in ([types] if isinstance(types, str) else types) if kind != "null")
-    # 082aae7 documented `TimedOut` for the `timed_out` that it sent.
-    yield from (f"{path} = {str(value).lower().replace('_', '')}" for value in schema.get("enum", []))
+    yield from (f"{path} = {value}" for value in schema.get("enum", []))
     for alternative in (*schema.get("oneOf", []), *schema.get("anyOf", []), *schema.get("allOf", [])):
         yield from _fields(document, alternative, path)
     for name, field in schema.get("properties", {}).items():

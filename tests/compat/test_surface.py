@@ -1,4 +1,4 @@
-"""Everything that a release offered is still offered."""
+"""The routes, fields, flags and metrics of the previous release are still offered."""
 
 import json
 import time
@@ -8,9 +8,6 @@ import pytest
 import state
 import surface
 from launcher import BINARY, ROOT, run, serve
-from recorded import since
-
-every_release = pytest.mark.parametrize("release", since("082aae7"), indirect=True)
 
 # The first is the highest level that the binary knows. The changelog of 0.8.0 has upgrade steps for the others.
 CHANGED_DEFAULTS = (
@@ -30,25 +27,21 @@ def missing(released, current):
     return sorted(set(released) - set(current))
 
 
-@every_release
 def test_the_api_is_still_offered(release, document):
     assert missing(surface.api(release.openapi), surface.api(document)) == []
 
 
-@every_release
 def test_no_request_needs_more_than_before(release, document):
     current = surface.required_inputs(document)
     for operation, required in surface.required_inputs(release.openapi).items():
         assert current[operation] <= required, operation
 
 
-@every_release
 def test_the_cli_is_still_offered(release):
     released = [fact for fact in release.facts["cli"] if not any(changed in fact for changed in CHANGED_DEFAULTS)]
     assert missing(released, surface.cli(BINARY)) == []
 
 
-@every_release
 def test_the_metrics_are_still_exported(release, tmp_path):
     documented = surface.documented_metrics((ROOT / "docs/reference/metrics.md").read_text())
     assert missing(release.facts["documented_metrics"], documented) == []

@@ -4,8 +4,7 @@
     tests/compat/traffic.py URL SECONDS
 
 Two versions that apply the resulting log must reach the same state. Most windows last only a few seconds, so that a
-short run has many cuts, plateaus and probes. Needs feature level 5, and uses levels 6 and 7 where it can. Levels 8
-and 9 decide this traffic as level 7 does. The recorded time series of a release come from this traffic too.
+short run has many cuts, plateaus and probes. The recorded time series of a release come from this traffic too.
 """
 
 from __future__ import annotations
@@ -77,7 +76,7 @@ def adaptive(quota: int, window_ms: int = WINDOW_MS, **settings: Any) -> Json:
     return {"limits": limits, "feedback": {"adaptive": True, "headroom_percent": 5}, **settings}
 
 
-def scenarios(level: int) -> dict[str, tuple[Json, Provider | None]]:
+def scenarios() -> dict[str, tuple[Json, Provider | None]]:
     slot = {"slots": {"kind": "concurrency", "quota": 1}}
     weights = {"paid": {"weight": 5}, "pro:*": {"weight": 2}}
     shares = {"paid": {"reserve": {"requests": 6}}, "pro:*": {"max": {"tokens": 400}}}
@@ -88,7 +87,7 @@ def scenarios(level: int) -> dict[str, tuple[Json, Provider | None]]:
         "usage_days": 35,
     }
     plain = {"requests": rate(8, cost="one"), "tokens": rate(1200, algorithm="sliding_window")}
-    earlier: dict[str, tuple[Json, Provider | None]] = {
+    return {
         "correct-numbers": (adaptive(40, 60_000), Provider(40, 60_000, has_headers=True)),
         "headers": (adaptive(OPEN, 60_000), Provider(50, 60_000, has_headers=True)),
         "wrong-numbers": (adaptive(30, lanes=shares), Provider(8)),
@@ -102,46 +101,35 @@ def scenarios(level: int) -> dict[str, tuple[Json, Provider | None]]:
         "slots-and-rates": ({"limits": slot | plain, "lanes": weights, "queue": {"fail_fast": True}}, None),
         "budgets": ({"limits": plain, **money}, None),
         "fast": (adaptive(2000, grants="fast"), Provider(2000, noise=0.1)),
-    }
-    if level < 7:
-        return earlier
-    return earlier | {
         "copies": ({"limits": plain, **money, "budgets": ["traffic:world:{lane}"]}, None),
         "hidden-limit": (adaptive(OPEN, 60_000), Provider(3, 1000, stated_quota=1000)),
         "busy": (adaptive(OPEN, 60_000), Provider(1000, 60_000, has_headers=True, noise=0.3)),
     }
 
 
-def reports(load: Json, used: Json, level: int) -> list[Json]:
-    """Returns the ways in which a release can report its usage at this feature level."""
-    earlier: list[Json] = [
+def reports(load: Json, used: Json) -> list[Json]:
+    """Returns the ways in which a release can report its usage."""
+    return [
         {},
         {"used": used},
         {"used": {f"{name}_tokens": units for name, units in used.items()}},
         {"used": used, "billed": {**used, "input": 10, "cache_read": load["input"] - 10}},
         {"used": used, "counted": load},
         {"used": {"output": 0}, "outcome": "failed"},
-    ]
-    if level < 6:
-        return earlier
-    return [
-        *earlier,
         {"used": used, "estimated": True},
         {"used": used, "counted": load, "counted_window_ms": WINDOW_MS},
         {"used": used, "billed": {**used, "input": 10, "cache_write_1h": load["input"] - 10}},
     ]
 
 
-def job(
-    node: Client, level: int, resource: str, lane: str, provider: Provider | None, chance: random.Random, began: float
-) -> None:
+def job(node: Client, resource: str, lane: str, provider: Provider | None, chance: random.Random, began: float) -> None:
     load = {"input": chance.randint(20, 200), "output": 50}
     wait_ms = chance.choice((0, 300, 5000, 5000, 5000))
     request: Json = {"load": load, "wait_ms": wait_ms, "ttl_ms": 2000}
     if resource != "traffic:fast":
         request |= {"lane": lane, "priority": chance.choice((0, 5, 5, 5, 5)), "metadata": {"user": chance.choice("ab")}}
     # A few workers stop polling, and leave their grant unclaimed.
-    if level >= 6 and chance.random() < 0.03:
+    if chance.random() < 0.03:
         request["hold_ms"] = 0
     status, lease = node.request("POST", f"/v1/resources/{resource}/acquire", request)
     if status not in (200, 202, 410, 429, 503):
@@ -153,11 +141,11 @@ def job(
         return
     used = {"input": load["input"], "output": chance.randint(0, 100)}
     steps = [("extend", {"used": used})] if chance.random() < 0.1 else []
-    release = chance.choice(reports(load, used, level)) | feedback
-    if level >= 6 and chance.random() < 0.03:
+    release = chance.choice(reports(load, used)) | feedback
+    if chance.random() < 0.03:
         release = {"unused": True}
     # A few reports arrive after the lease has expired.
-    if level >= 6 and chance.random() < 0.02:
+    if chance.random() < 0.02:
         time.sleep(2)
     for action, body in (*steps, ("release", release)):
         status, result = node.request("POST", f"/v1/leases/{lease['id']}/{action}", body)
@@ -167,15 +155,13 @@ def job(
 
 def send(node: Client, seconds: float) -> None:
     """Puts the resources, and keeps them busy. The last jobs can take eight seconds longer."""
-    level = min(group["feature_level"] for group in node.ok("GET", "/v1/cluster")["groups"].values())
     caps = {"spend_per_window": rate(2500, cost="spend", algorithm="sliding_window")}
     put_template(node, "traffic", {"match": "traffic:tenant:*", "limits": caps})
-    if level >= 7:
-        caps = {"spend_per_minute": {"kind": "rate", "quota": 10_000, "period": "minute", "cost": "spend"}}
-        world = {"match": "traffic:world:*", "limits": caps, "placement": "global", "regional_copies": True}
-        put_template(node, "traffic-world", world)
+    caps = {"spend_per_minute": {"kind": "rate", "quota": 10_000, "period": "minute", "cost": "spend"}}
+    world = {"match": "traffic:world:*", "limits": caps, "placement": "global", "regional_copies": True}
+    put_template(node, "traffic-world", world)
     workers = []
-    for name, (definition, provider) in scenarios(level).items():
+    for name, (definition, provider) in scenarios().items():
         node.ok("PUT", f"/v1/resources/traffic:{name}", definition)
         workers += [(f"traffic:{name}", lane, provider) for lane in LANES]
     began = time.monotonic()
@@ -183,7 +169,7 @@ def send(node: Client, seconds: float) -> None:
     def work(resource: str, lane: str, provider: Provider | None) -> None:
         chance = random.Random(f"{resource} {lane}")
         while time.monotonic() < began + seconds:
-            job(node, level, resource, lane, provider, chance, began)
+            job(node, resource, lane, provider, chance, began)
 
     with ThreadPoolExecutor(len(workers)) as pool:
         for future in [pool.submit(work, *worker) for worker in workers]:

@@ -6,8 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-# Release 0.7.0.
-previous=9fc67b17
+previous=$(cat tests/compat/releases/previous-commit)
 packages=(kubernetes-server=1.34 kubernetes-client=1.34 "kubernetes-helm=${HELM_VERSION:-3.19}" etcd)
 tools=$PWD/target/tools/kubernetes
 
