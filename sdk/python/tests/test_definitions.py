@@ -98,7 +98,7 @@ def test_usage_is_discarded_only_on_request(client, name, tenant, kind, method):
     for flags in ({}, {"dry_run": True}):
         with pytest.raises(ratequeue.Conflict, match=r"2\.50.*discard_usage") as caught:
             change(**flags)
-        assert caught.value.code == "usage-would-be-lost"
+        assert (caught.value.code, caught.value.affected) == ("usage-would-be-lost", tenant)
     with pytest.raises(ratequeue.ConfigurationError, match="discard_usage is 'false'"):
         change(discard_usage="false")
     change(discard_usage=True, dry_run=True)

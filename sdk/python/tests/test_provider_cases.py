@@ -117,7 +117,7 @@ def test_a_long_window_reserves_the_maximum(case: Any) -> None:
 @cases("too_large")
 def test_a_rejection_caps_an_estimate_for_a_minute(case: Any) -> None:
     estimates = Estimates()
-    estimates.note_rejection(case["detail"], case["load"], now=0)
+    estimates.note_rejection(case["cost"], case["capacity"], case["load"], now=0)
     assert estimates.capped(case["load"], None, now=59) == case["capped"]
     assert estimates.capped(case["load"], None, now=61) == case["load"]
 

@@ -355,4 +355,4 @@ def test_the_memory_is_bounded():
     known = placements.Placements()
     known.record(["first"], "eu")
     known.record([f"r{n}" for n in range(placements.ENTRIES_MAX)], "us")
-    assert known.split(["first", "r0"]) == [("us", ("first", "r0"))]
+    assert known.split(["first", "r0"]) == [(placements.UNKNOWN, ("first",)), ("us", ("r0",))]

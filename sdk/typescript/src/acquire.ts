@@ -161,7 +161,7 @@ export class Acquisition {
   /** A pool that turns out to have several placements is left to `split.ts`. */
   async #runPool(wholePool: readonly string[], retryTimeoutMs: number, holdMs: number): Promise<Grant> {
     const { cluster, releases, polls, resources, began, timeoutMs, signal } = this;
-    if (!this.#split && !cluster.placements.splits(wholePool)) {
+    if (!this.#split && !cluster.placements.splits(resources, wholePool)) {
       try {
         return await this.#runWhole(retryTimeoutMs, holdMs);
       } catch (error) {

@@ -7,6 +7,12 @@ export interface ErrorDetails {
   status?: number | undefined;
   requestId?: string | undefined;
   budget?: string | undefined;
+  field?: string | undefined;
+  limit?: string | undefined;
+  cost?: number | undefined;
+  capacity?: number | undefined;
+  placements?: Readonly<Record<string, string>> | undefined;
+  affected?: string | undefined;
   retryAfterMs?: number | undefined;
   violated?: readonly string[] | undefined;
   state?: string | undefined;
@@ -27,6 +33,8 @@ export class RateQueueError extends Error {
   readonly requestId: string | undefined;
   /** The budget that failed an acquire. If it is set, the error describes that budget and not the resource. */
   readonly budget: string | undefined;
+  /** The field of the request that the server rejected, such as `load` or a path in a definition. */
+  readonly field: string | undefined;
 
   constructor(message: string, details: ErrorDetails = {}) {
     super(message);
@@ -34,6 +42,7 @@ export class RateQueueError extends Error {
     this.status = details.status;
     this.requestId = details.requestId;
     this.budget = details.budget;
+    this.field = details.field;
   }
 }
 
@@ -74,6 +83,19 @@ export class QueueFull extends Blocked {
 /** The load exceeds what a limit can ever admit. Waiting does not help. */
 export class LoadTooLarge extends RateQueueError {
   override name = "LoadTooLarge";
+  /** The name of that limit. */
+  readonly limit: string | undefined;
+  /** The cost of the load under that limit. */
+  readonly cost: number | undefined;
+  /** The largest cost that the limit can grant. */
+  readonly capacity: number | undefined;
+
+  constructor(message: string, details: ErrorDetails = {}) {
+    super(message, details);
+    this.limit = details.limit;
+    this.cost = details.cost;
+    this.capacity = details.capacity;
+  }
 }
 
 /** The lease is no longer valid, and the server may have granted its capacity to another client. */
@@ -143,11 +165,25 @@ export class NotFound extends RateQueueError {
  */
 export class Conflict extends RateQueueError {
   override name = "Conflict";
+  /** The first resource or template that the change would make invalid, or whose usage it would discard. */
+  readonly affected: string | undefined;
+
+  constructor(message: string, details: ErrorDetails = {}) {
+    super(message, details);
+    this.affected = details.affected;
+  }
 }
 
 /** An argument or a setting is invalid. */
 export class ConfigurationError extends RateQueueError {
   override name = "ConfigurationError";
+  /** With the code `placement-mismatch`: the placement of each existing member of the pool. */
+  readonly placements: Readonly<Record<string, string>> | undefined;
+
+  constructor(message: string, details: ErrorDetails = {}) {
+    super(message, details);
+    this.placements = details.placements;
+  }
 }
 
 export function messageOf(error: unknown): string {

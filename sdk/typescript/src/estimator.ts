@@ -62,7 +62,7 @@ export class Estimator {
     const reads = candidates.map(async ({ resource }) => {
       this.cache.expire(resource);
       await this.cache.refresh(resource);
-      if (!this.cache.known(resource)) this.of(resource).noteRejection(error.message, load);
+      if (!this.cache.known(resource)) this.of(resource).noteRejection(error, load);
     });
     await Promise.all(reads);
     const lower = this.load(candidates);

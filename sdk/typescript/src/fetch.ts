@@ -14,7 +14,7 @@ import {
   Unavailable,
 } from "./errors.js";
 import { mayReachLayer, urlOf } from "./install.js";
-import { type Context, needsDimensions, type Route, run } from "./job.js";
+import { type Context, needsTokens, type Route, run } from "./job.js";
 import { marksOf, sendMarked, track } from "./marks.js";
 import { fill } from "./names.js";
 import { Choice, runPool } from "./pool.js";
@@ -217,7 +217,7 @@ export function limitedFetch(
     if (choices.length === 0) {
       const only = routes[0] as Route;
       return run(context, only, options, (error) =>
-        forTokens && needsDimensions(error)
+        forTokens && needsTokens(only, error)
           ? run(context, route(only.resource, forTokens, input, init), options, reject)
           : reject(error),
       );

@@ -111,8 +111,8 @@ function whenRead<T>(
 ): Promise<T> {
   const resources = resourcesOf(routes);
   // A pool across regions does not wait for the reads of the regions that it only overflows into.
-  const first = resources.length === 1 ? resources : cluster.placements.split(resources)[0]?.resources;
-  return first?.every((name) => cache.known(name))
+  const first = resources.length === 1 ? resources : cluster.placements.firstMembers(resources);
+  return first.every((name) => cache.known(name))
     ? start()
     : estimator.coldStarts.run(resources, signal, start);
 }
@@ -158,11 +158,19 @@ async function acquireEstimate(context: Context, routes: Route[], options: Acqui
 
 /** Returns true if prices have rejected the default load of a request that only reads, such as `GET /health`. */
 function needsNoPrice(routes: Route[], error: unknown): boolean {
-  const { methods } = BILLING.unpriced_load;
-  return routes.every(({ endpoint }) => methods.includes(endpoint.method)) && needsDimensions(error);
+  return routes.every(onlyReads) && rejectsLoad(error);
 }
 
-/** Returns true if a resource that prices or counts dimensions has rejected a load that is a number. */
-export function needsDimensions(error: unknown): boolean {
-  return error instanceof ConfigurationError && error.message.includes(BILLING.unpriced_load.detail);
+/** Returns true if a resource that needs dimensions has rejected the load of 1 of a plain request. */
+export function needsTokens(route: Route, error: unknown): boolean {
+  // A request that only reads has already replaced that load with an empty one.
+  return !onlyReads(route) && rejectsLoad(error);
+}
+
+function onlyReads({ endpoint }: Route): boolean {
+  return BILLING.unpriced_load.methods.includes(endpoint.method);
+}
+
+function rejectsLoad(error: unknown): boolean {
+  return error instanceof ConfigurationError && error.field === "load";
 }

@@ -4,7 +4,7 @@
  * The members with one placement form a *part* of the pool. `sdk/conformance/pools.json` has the cases.
  */
 
-import { RateQueueError } from "./errors.js";
+import { ConfigurationError } from "./errors.js";
 import { Recent } from "./recent.js";
 import { now } from "./time.js";
 
@@ -17,7 +17,8 @@ const SLOWER = { factor: 2, ms: 5000 };
 /** The largest random addition to an expected wait, so that processes which see the same times do not all choose alike. */
 const JITTER_MS = 1000;
 const IMBALANCE_MAX = 2;
-const MISMATCH = /but (\S+) is in (\S+) and (\S+) is in (\S+?)\.?(?:\s|$)/;
+/** The placement of the members that no mismatch has named. */
+export const UNKNOWN = "";
 
 export interface Part {
   placement: string;
@@ -93,34 +94,40 @@ export class Placements {
   readonly #probeAt = new Recent<number>(ENTRIES_MAX);
   readonly #queues = new Recent<Queue>(ENTRIES_MAX);
 
-  /** Returns the parts of a pool in order. Members of unknown placement join the first known placement. */
+  /** Returns the parts of a pool in order. Unknown members come first, so that a misspelled name fails every call. */
   split(resources: readonly string[]): Part[] {
-    const first = resources.map((name) => this.#placements.get(name)).find(Boolean) ?? "";
-    const members = new Map<string, string[]>();
+    const members = new Map<string, string[]>(this.#knows(resources) ? [] : [[UNKNOWN, []]]);
     for (const name of resources) {
-      const placement = this.#placements.get(name) ?? first;
+      const placement = this.#placements.get(name) ?? UNKNOWN;
       members.set(placement, [...(members.get(placement) ?? []), name]);
     }
     return [...members].map(([placement, names]) => ({ placement, resources: names, key: names.join(" ") }));
   }
 
-  knows(resources: readonly string[]): boolean {
+  /** Returns the members that a call asks for first. */
+  firstMembers(resources: readonly string[]): readonly string[] {
+    return this.#knows(resources) ? (this.split(resources)[0]?.resources ?? []) : resources;
+  }
+
+  /** Returns the known placements of these members. */
+  of(resources: readonly string[]): string[] {
+    return [...new Set(resources.flatMap((name) => this.#placements.get(name) ?? []))];
+  }
+
+  #knows(resources: readonly string[]): boolean {
     return resources.every((name) => this.#placements.has(name));
   }
 
-  splits(pool: readonly string[]): boolean {
-    return this.#placements.size > 0 && this.split(pool).length > 1;
+  /** Returns true if a call starts with the parts. A pool with an unknown member is sent whole. */
+  splits(resources: readonly string[], wholePool: readonly string[]): boolean {
+    return this.#knows(resources) && this.of(wholePool).length > 1;
   }
 
-  /** Records the two placements that a mismatch names. Returns false for any other error. */
+  /** Records the placements that a mismatch names. Returns false for any other error. */
   learn(error: unknown): boolean {
-    const isMismatch = error instanceof RateQueueError && error.code === "placement-mismatch";
-    const found = isMismatch && MISMATCH.exec(error.message);
-    if (!found) return false;
-    const [, first = "", its = "", other = "", others = ""] = found;
-    this.record([first], its);
-    this.record([other], others);
-    return true;
+    const members = error instanceof ConfigurationError ? Object.entries(error.placements ?? {}) : [];
+    for (const [name, placement] of members) this.#placements.set(name, placement);
+    return members.length > 0;
   }
 
   record(resources: readonly string[], placement: string): void {

@@ -103,11 +103,11 @@ export class Release {
     this.isDone = true;
   }
 
-  /** Removes what the server may have rejected, so that the lease still ends. Returns false if nothing is left. */
+  /** Removes what the server has rejected, so that the lease still ends. Returns false if nothing is left. */
   #simplify(error: unknown): boolean {
     if (!(error instanceof RateQueueError) || error.status === undefined) return false;
     // Without its key, the server accepts no other form either.
-    const [part, rest] = error.status === 401 ? [] : (withoutPart(this.report) ?? []);
+    const [part, rest] = error.status === 401 ? [] : (withoutPart(this.report, error.field) ?? []);
     if (!rest || !this.owner) return false;
     this.report = rest;
     this.owner.onRejection();
@@ -121,8 +121,9 @@ export function nameOf({ id, resource }: LeaseView): string {
   return `lease ${id} of ${resource}`;
 }
 
-/** Drops the observations, which may name a removed limit, or else the outcome, the usage or the bill. */
-function withoutPart(report: Report): [part: string, rest: Report] | undefined {
+/** Drops the field that the server named. If it named none: the observations, the outcome, the usage or the bill. */
+function withoutPart(report: Report, field: string | undefined): [part: string, rest: Report] | undefined {
+  if (field === "billed" && report.billed) return ["billed usage", { ...report, billed: undefined }];
   const { observed, ...unobserved } = report;
   const { outcome, retry_after_ms, ...usage } = unobserved;
   const { used, counted, billed, estimated } = usage;

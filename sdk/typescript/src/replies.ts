@@ -62,6 +62,12 @@ export function errorOf(reply: Reply): errors.RateQueueError {
     status,
     requestId: text(body.request_id),
     budget: text(body.budget),
+    field: text(body.field),
+    limit: text(body.limit),
+    cost: count(body.cost),
+    capacity: count(body.capacity),
+    placements: texts(body.placements),
+    affected: text(body.affected),
     retryAfterMs: retryAfterOf(reply),
     violated: Array.isArray(body.violated) ? body.violated.map(String) : [],
     state: code === "lease-expired" ? "expired" : text(body.state),
@@ -95,6 +101,18 @@ export function objectOf(reply: Reply): Record<string, unknown> {
 export function foreign({ url, status }: Reply): errors.RateQueueError {
   const message = `${url} is not a RateQueue node (status ${status}). Check url or RATEQUEUE_URL.`;
   return new errors.RateQueueError(message, { status });
+}
+
+function count(value: unknown): number | undefined {
+  return typeof value === "number" && Number.isInteger(value) && value >= 0 ? value : undefined;
+}
+
+function texts(value: unknown): Record<string, string> | undefined {
+  if (!isObject(value)) return undefined;
+  const entries = Object.entries(value);
+  return Object.fromEntries(
+    entries.filter((entry): entry is [string, string] => typeof entry[1] === "string"),
+  );
 }
 
 function text(value: unknown): string | undefined {

@@ -16,7 +16,7 @@ import {
   Unavailable,
   WaitTimeout,
 } from "./errors.js";
-import { choose, isBetter, type Part, PROBE_MS, type Queue } from "./placements.js";
+import { choose, isBetter, type Part, PROBE_MS, type Queue, UNKNOWN } from "./placements.js";
 import { now, type Signal } from "./time.js";
 import type { LeaseView } from "./types.js";
 import { waitLeftMs } from "./waits.js";
@@ -29,7 +29,6 @@ const LAST_TRY_MS_MIN = 1000;
 const REJECTION_FRESH_MS = 1000;
 const MOVE_AFTER_MS = 3000;
 const MOVES_MAX = 5;
-const RESPLITS_MAX = 32;
 /** The code of a rejection because only members that the call has left out are reachable. */
 export const PLACEMENT_DOWN = "placement-down";
 const LIMIT_CODES = ["limit-exceeded", "paused"];
@@ -50,9 +49,6 @@ export interface SplitCall<G> {
   acquire(resources: string[], waitMs: number, budgetMs: number, onQueued: OnQueued): Promise<G>;
 }
 
-/** The parts of the pool have changed. */
-class Resplit extends Error {}
-
 class Move extends Error {
   constructor(readonly target: Part) {
     super("The waiter moves to another placement");
@@ -61,7 +57,7 @@ class Move extends Error {
 
 export class SplitAcquisition<G extends { view: LeaseView }> {
   #parts: Part[] = [];
-  /** The parts that neither grant nor queue this call. */
+  /** The parts that neither grant nor queue this call. Each is asked once, which also bounds the new splits. */
   readonly #refusals = new Map<string, RateQueueError>();
   /** The parts that were unavailable since the call last had a queue position. */
   readonly #failures = new Map<string, Unavailable>();
@@ -70,7 +66,6 @@ export class SplitAcquisition<G extends { view: LeaseView }> {
   #hadEffect = false;
   #isLastRound = false;
   #moves = 0;
-  #resplits = 0;
 
   constructor(
     private readonly cluster: Cluster,
@@ -85,13 +80,8 @@ export class SplitAcquisition<G extends { view: LeaseView }> {
       const usable = this.#usable();
       const [parts, ms] =
         usable.length > 0 ? [usable, Math.min(budgetMs, STALL_MS)] : this.#lastRound(budgetMs);
-      try {
-        const grant = await this.#round(parts, ms);
-        if (grant) return grant;
-      } catch (error) {
-        if (!(error instanceof Resplit)) throw error;
-        this.#isLastRound = false;
-      }
+      const grant = await this.#round(parts, ms);
+      if (grant) return grant;
     }
   }
 
@@ -106,13 +96,12 @@ export class SplitAcquisition<G extends { view: LeaseView }> {
   #lastRound(budgetMs: number): [Part[], number] {
     const { placements, nodes } = this.cluster;
     const { resources, wholePool } = this.call;
-    if (this.#refusals.size > 0)
-      throw [...this.#refusals.values()].reduce((a, b) => (retryAfterMs(b) < retryAfterMs(a) ? b : a));
+    const keys = this.#parts.map(({ key }) => key);
+    const refusals = [...this.#refusals].flatMap(([key, error]) => (keys.includes(key) ? [error] : []));
+    if (refusals.length > 0) throw refusals.reduce((a, b) => (retryAfterMs(b) < retryAfterMs(a) ? b : a));
     const own = this.#parts.map(({ placement }) => placement);
     if (
-      placements
-        .split(wholePool)
-        .some(({ placement }) => !own.includes(placement) && placements.isUp(placement))
+      placements.of(wholePool).some((placement) => !own.includes(placement) && placements.isUp(placement))
     ) {
       const message = `${resources.join(", ")}: the placement ${own.join(", ")} is unavailable.`;
       throw new Rejected(message, { code: PLACEMENT_DOWN, retryAfterMs: PROBE_MS });
@@ -131,7 +120,7 @@ export class SplitAcquisition<G extends { view: LeaseView }> {
     return [parts, Math.max(ms, Math.min(budgetMs, LAST_TRY_MS_MIN))];
   }
 
-  /** Tries the parts in order, and then waits in one. Returns undefined if that one refuses the call or fails. */
+  /** Tries the parts in order, and then waits in one. Returns undefined after a mismatch, or if that one refuses or fails. */
   async #round(parts: Part[], budgetMs: number): Promise<G | undefined> {
     const mayWait = this.call.timeoutMs > 0;
     const full: Part[] = [];
@@ -147,6 +136,7 @@ export class SplitAcquisition<G extends { view: LeaseView }> {
       if (queue.waiters > 0) queue.rejectedAt = now();
       try {
         const grant = await this.#send(part, 0, budgetMs);
+        if (this.#refusals.get(part.key)?.code === "placement-mismatch") return undefined;
         if (!grant) continue;
         queue.freeAt = now();
         return grant;
@@ -205,13 +195,11 @@ export class SplitAcquisition<G extends { view: LeaseView }> {
           );
         return undefined;
       }
-      if (this.#resplits < RESPLITS_MAX && placements.learn(error)) {
-        this.#resplits++;
-        throw new Resplit();
-      }
-      placements.markUp(part.placement);
+      // After a member was recreated elsewhere, the next round has other parts.
+      if (placements.learn(error)) this.#isLastRound = false;
+      else placements.markUp(part.placement);
       // An unknown member fails the call, as in any pool. A known one may be missing while its region is restored.
-      const isMissing = error instanceof NotFound && !placements.knows(part.resources);
+      const isMissing = error instanceof NotFound && part.placement === UNKNOWN;
       if (!error.budget && (isMissing || (error instanceof Rejected && !waitMs))) throw error;
       this.#refusals.set(part.key, error);
       return undefined;

@@ -87,7 +87,12 @@ for (const [method, change] of Object.entries(CHANGES)) {
   test(`${method} discards usage only on request`, async (t) => {
     const { rq, name, tenant, spent } = await setup(t);
     const period = async () => (await rq.resources.get(tenant)).limits.cap?.period;
-    const lost = { name: "Conflict", code: "usage-would-be-lost", message: /2\.50.*discardUsage: true/ };
+    const lost = {
+      name: "Conflict",
+      code: "usage-would-be-lost",
+      affected: tenant,
+      message: /2\.50.*discardUsage: true/,
+    };
     await assert.rejects(change(rq, name, {}), lost);
     await assert.rejects(change(rq, name, { dryRun: true }), lost);
     await assert.rejects(change(rq, name, { discardUsage: "false" as never }), /Invalid discardUsage/);

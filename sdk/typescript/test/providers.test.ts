@@ -46,7 +46,7 @@ const cases = conformance<{
   responses: (Address & Reply & Expected & { resource?: string })[];
   caps: { name: string; limits: Limits; load: Tokens; capped: Tokens }[];
   maxima: { name: string; resources: Resource[]; maximum: number; output: number }[];
-  too_large: { name: string; detail: string; load: Tokens; capped: Tokens }[];
+  too_large: { name: string; cost: number; capacity: number; load: Tokens; capped: Tokens }[];
   bills: (Address & Partial<Step> & { billed: unknown })[];
   exchanges: Sequence[];
   endings: Sequence[];
@@ -188,7 +188,7 @@ test("a rejection caps an estimate for a minute", (t) => {
   t.mock.method(performance, "now", () => real() + skippedMs);
   for (const each of cases.too_large) {
     const estimates = new Estimates();
-    estimates.noteRejection(each.detail, each.load);
+    estimates.noteRejection(each, each.load);
     skippedMs += 50_000;
     assert.deepEqual(capped(each.load, estimates.rejectedCaps), each.capped, each.name);
     skippedMs += 10_000;

@@ -13,10 +13,12 @@ class RateQueueError(Exception):
 
     ``code`` is the server's error code, such as ``"limit-exceeded"``, or None if no server sent one. ``status`` is the
     HTTP status, and ``request_id`` the idempotency key of the request. ``budget`` is the name of the budget that failed an
-    acquire, or None. If it is set, the error describes that budget and not the resource.
+    acquire, or None. If it is set, the error describes that budget and not the resource. ``field`` is the field
+    of the request that the server rejected, such as ``"load"`` or a path in a definition, or None.
     """
 
     budget: Optional[str] = None
+    field: Optional[str] = None
 
     def __init__(
         self,
@@ -78,7 +80,15 @@ class QueueFull(_Blocked):
 
 
 class LoadTooLarge(RateQueueError):
-    """The load exceeds what a limit can ever admit, so waiting does not help."""
+    """The load exceeds what a limit can ever admit, so waiting does not help.
+
+    ``limit`` is the name of that limit, ``cost`` the cost of the load under it, and ``capacity`` the largest cost that it
+    can grant.
+    """
+
+    limit: Optional[str] = None
+    cost: Optional[int] = None
+    capacity: Optional[int] = None
 
 
 class LeaseLost(RateQueueError):
@@ -148,7 +158,13 @@ class AuthError(RateQueueError):
 
 
 class ConfigurationError(RateQueueError):
-    """The request cannot succeed as written: an argument, a name, a resource definition or a URL is invalid."""
+    """The request cannot succeed as written: an argument, a name, a resource definition or a URL is invalid.
+
+    With the code ``"placement-mismatch"``, ``placements`` maps each existing member of the pool to its placement.
+    Otherwise it is None.
+    """
+
+    placements: Optional[Mapping[str, str]] = None
 
 
 class NotFound(ConfigurationError):
@@ -162,4 +178,8 @@ class Conflict(ConfigurationError):
     another region), ``"idempotency-conflict"`` (the key was used for a different request), ``"template-conflict"`` (the
     ``match`` is taken or would change, or a definition that follows the template would become invalid),
     ``"template-in-use"`` (an instance has a lease) or ``"usage-would-be-lost"`` (the change needs ``discard_usage``).
+    ``affected`` is the first resource or template that the change would make invalid, or whose usage it would discard, or
+    None.
     """
+
+    affected: Optional[str] = None

@@ -5,6 +5,8 @@ import type { Limit } from "../types.js";
 export type Tokens = { input: number; output: number };
 /** The largest `input`, `output` and `load`, which is their sum. */
 export type Caps = { input?: number; output?: number; load?: number };
+/** The fields of the error `load-exceeds-capacity`. */
+export type Excess = { cost: number | undefined; capacity: number | undefined };
 
 const COSTS = new Map<string | undefined, keyof Caps>([
   ["input", "input"],
@@ -24,12 +26,11 @@ export function capsOfLimits(limits: Readonly<Record<string, Limit>>): Caps {
   return caps;
 }
 
-/** Returns the capacity that the server named when it rejected a load as too large. */
-export function capsOfRejection(detail: string, { input, output }: Tokens): Caps {
-  const [, cost, capacity] = /(\d{1,20}) of at most (\d{1,20})/.exec(detail) ?? [];
+/** Returns the capacity that the server named when it rejected the cost of a load as too large. */
+export function capsOfRejection({ cost, capacity }: Excess, { input, output }: Tokens): Caps {
   const costs = Object.entries({ input, output, load: input + output });
-  const name = costs.find(([, amount]) => amount === Number(cost))?.[0];
-  return name ? { [name]: Number(capacity) } : {};
+  const name = costs.find(([, amount]) => amount === cost)?.[0];
+  return name && capacity !== undefined ? { [name]: capacity } : {};
 }
 
 export function capped(load: Tokens, caps: Caps): Tokens {

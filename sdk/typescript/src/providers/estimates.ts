@@ -10,7 +10,7 @@ import { windowOf } from "../durations.js";
 import { Recent } from "../recent.js";
 import { now } from "../time.js";
 import type { Limit, Resource } from "../types.js";
-import { type Caps, capped, capsOfLimits, capsOfRejection, type Tokens } from "./caps.js";
+import { type Caps, capped, capsOfLimits, capsOfRejection, type Excess, type Tokens } from "./caps.js";
 import { confirms, lacksTokens, refutes, suggests } from "./evidence.js";
 import { smallCap } from "./maximum.js";
 import { ESTIMATE, isWithin } from "./profile.js";
@@ -124,8 +124,8 @@ export class Estimates {
   }
 
   /** Keeps the capacity that a rejection names, for use while the resource cannot be read. */
-  noteRejection(detail: string, load: Tokens): void {
-    const caps = { ...this.rejectedCaps, ...capsOfRejection(detail, load) };
+  noteRejection(excess: Excess, load: Tokens): void {
+    const caps = { ...this.rejectedCaps, ...capsOfRejection(excess, load) };
     this.#rejection = { until: now() + REJECTION_MS, caps };
   }
 

@@ -107,10 +107,12 @@ class Feedback:
             extended=newer.extended,
         )
 
-    def reduced(self) -> Feedback:
-        """Drops the part that a server most likely rejected: ``observed``, then the outcome, the usage and the bill."""
+    def reduced(self, rejected: Optional[str]) -> Feedback:
+        """Drops the field that a server rejected. If it named none: ``observed``, then the outcome, the usage and the bill."""
         if self.unused:
             return Feedback()
+        if rejected == "billed" and self.billed is not None:
+            return replace(self, billed=None)
         if self.observed:
             return replace(self, observed={})
         if self.outcome != "ok":

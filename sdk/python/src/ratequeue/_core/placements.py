@@ -7,12 +7,11 @@ from __future__ import annotations
 
 import math
 import random
-import re
 import threading
 from collections.abc import Sequence
 from typing import NamedTuple, Optional
 
-from ..errors import RateQueueError
+from ..errors import ConfigurationError, RateQueueError
 from .lru import LruMap
 from .wire import AcquireRequest
 
@@ -25,8 +24,8 @@ SLOWER_FACTOR, SLOWER_BY = 2, 5.0
 JITTER = 1.0
 """The largest random addition to an expected wait, so that processes which see the same times do not all choose alike."""
 IMBALANCE_MAX = 2
-
-_MISMATCH = re.compile(r"but (\S+) is in (\S+) and (\S+) is in (\S+?)\.?(?:\s|$)")
+UNKNOWN = ""
+"""The placement of the members that no mismatch has named."""
 
 
 class Part(NamedTuple):
@@ -97,28 +96,34 @@ class Placements:
         self._queues.clear()
 
     def split(self, resources: Sequence[str]) -> list[Part]:
-        """Returns the parts of a pool in order. Members of unknown placement join the first known placement."""
-        placements = [self._placements.get(name) for name in resources]
-        first = next(filter(None, placements), "")
-        members: dict[str, list[str]] = {}
-        for name, placement in zip(resources, placements):
-            members.setdefault(placement or first, []).append(name)
-        return [Part(placement, tuple(names)) for placement, names in members.items()]
+        """Returns the parts of a pool in order. Unknown members come first, so that a misspelled name fails every call."""
+        members: dict[str, list[str]] = {UNKNOWN: []}
+        for name in resources:
+            members.setdefault(self._placements.get(name, UNKNOWN), []).append(name)
+        return [Part(placement, tuple(names)) for placement, names in members.items() if names]
 
-    def knows(self, resources: Sequence[str]) -> bool:
+    def first_members(self, resources: Sequence[str]) -> Sequence[str]:
+        """Returns the members that a call asks for first."""
+        return self.split(resources)[0].resources if self._knows(resources) else resources
+
+    def of(self, resources: Sequence[str]) -> set[str]:
+        """Returns the known placements of these members."""
+        return {self._placements.get(name, UNKNOWN) for name in resources} - {UNKNOWN}
+
+    def _knows(self, resources: Sequence[str]) -> bool:
         return all(name in self._placements for name in resources)
 
     def splits(self, request: AcquireRequest) -> bool:
+        """Returns True if a call starts with the parts. A pool with an unknown member is sent whole."""
         pool = request.whole_pool
-        return len(pool) > 1 and not request.has_given_key and len(self.split(pool)) > 1
+        return len(pool) > 1 and not request.has_given_key and self._knows(request.resources) and len(self.of(pool)) > 1
 
     def learn(self, request: AcquireRequest, error: RateQueueError) -> bool:
-        """Records the two placements that a mismatch names. Returns False if the error must reach the caller."""
-        found = _MISMATCH.search(str(error)) if error.code == "placement-mismatch" else None
-        if found is None or request.has_given_key:
+        """Records the placements that a mismatch names. Returns False if the error must reach the caller."""
+        if not (isinstance(error, ConfigurationError) and error.placements) or request.has_given_key:
             return False
-        self.record([found[1]], found[2])
-        self.record([found[3]], found[4])
+        for name, placement in error.placements.items():
+            self.record([name], placement)
         return True
 
     def record(self, resources: Sequence[str], placement: str) -> None:

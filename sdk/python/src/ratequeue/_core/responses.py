@@ -233,8 +233,15 @@ def error(response: Response) -> RateQueueError:
         return not_a_node(response)
     budget = _text(problem.get("budget"))
     failure = _from_problem(response, problem, budget)
-    failure.budget = budget
+    failure.budget, failure.field = budget, _text(problem.get("field"))
     failure._expired_lease = _text(problem.get("lease"))
+    if isinstance(failure, LoadTooLarge):
+        failure.limit = _text(problem.get("limit"))
+        failure.cost, failure.capacity = _count(problem.get("cost")), _count(problem.get("capacity"))
+    elif isinstance(failure, Conflict):
+        failure.affected = _text(problem.get("affected"))
+    elif isinstance(failure, ConfigurationError) and isinstance(placements := problem.get("placements"), dict):
+        failure.placements = {name: placement for name, placement in placements.items() if isinstance(placement, str)}
     return failure
 
 
@@ -293,6 +300,10 @@ def _lease_lost(text: str, code: str, state: Optional[str], status: int, request
         advice, label = _ADVICE_BY_STATE.get(state, advice), f"{code}, {state}"
     message = " ".join(filter(None, [text, advice, f"({label})"]))
     return LeaseLost(message, state=state, code=code, status=status, request_id=request_id)
+
+
+def _count(value: object) -> Optional[int]:
+    return value if type(value) is int and value >= 0 else None
 
 
 def _is_gateway_failure(status: int) -> bool:

@@ -16,7 +16,7 @@ from . import wire
 from .effects import Flow, Probe, Send
 from .log import log
 from .nodes import Nodes
-from .placements import PROBE_INTERVAL, Part, Placements, Queue, choose, is_better
+from .placements import PROBE_INTERVAL, UNKNOWN, Part, Placements, Queue, choose, is_better
 from .responses import LeaseView
 from .retry import RESPONSE_TIME_MIN
 from .wire import AcquireRequest, Request, Response
@@ -28,7 +28,6 @@ LAST_TRY_MIN = 1.0
 REJECTION_FRESH_FOR = 1.0
 MOVE_AFTER = 3.0
 MOVES_MAX = 5
-RESPLITS_MAX = 2 * wire.POOL_MAX
 PLACEMENT_DOWN = "placement-down"
 """The code of a rejection because only members that the call has left out are reachable."""
 _LIMIT_CODES = ("limit-exceeded", "paused")
@@ -41,10 +40,6 @@ class _Grant(Protocol):
 G = TypeVar("G", bound=_Grant)
 OnQueued = Callable[[LeaseView], Flow[None]]
 """Runs after each response that has a queue position. Its error ends the acquire."""
-
-
-class _Resplit(RateQueueError):
-    """The parts of the pool have changed."""
 
 
 class _Move(RateQueueError):
@@ -69,13 +64,13 @@ class SplitAcquire(Generic[G]):
         self._request, self._began = request, began
         self._parts: list[Part] = []
         self._refusals: dict[Part, RateQueueError] = {}
-        """The parts that neither grant nor queue this call."""
+        """The parts that neither grant nor queue this call. Each is asked once, which also bounds the new splits."""
         self._failures: dict[Part, Unavailable] = {}
         """The parts that were unavailable since the call last had a queue position."""
         self._stalled = 0.0
         """The seconds that those have cost."""
         self._had_effect = self._is_last_round = False
-        self._moves = self._resplits = 0
+        self._moves = 0
 
     def run(self, budget: float) -> Flow[G]:
         """Raises :class:`Unavailable` only if no placement works. ``budget`` is the retry timeout."""
@@ -85,11 +80,8 @@ class SplitAcquire(Generic[G]):
             parts, seconds = self._usable(), min(budget, STALL)
             if not parts:
                 parts, seconds = self._last_round(budget)
-            try:
-                if grant := (yield from self._round(parts, seconds)):
-                    return grant
-            except _Resplit:
-                self._is_last_round = False
+            if grant := (yield from self._round(parts, seconds)):
+                return grant
 
     def _usable(self) -> list[Part]:
         left = [part for part in self._parts if part not in self._refusals and part not in self._failures]
@@ -97,11 +89,10 @@ class SplitAcquire(Generic[G]):
 
     def _last_round(self, budget: float) -> tuple[list[Part], float]:
         """Returns the parts to try although they are down, and the seconds for each. Raises if the call is over."""
-        if self._refusals:
-            raise min(self._refusals.values(), key=_retry_after)
+        if refusals := [error for part, error in self._refusals.items() if part in self._parts]:
+            raise min(refusals, key=_retry_after)
         own = [part.placement for part in self._parts]
-        others = [part.placement for part in self._placements.split(self._request.whole_pool)]
-        if any(self._placements.is_up(placement) for placement in others if placement not in own):
+        if any(map(self._placements.is_up, self._placements.of(self._request.whole_pool).difference(own))):
             message = f"{self._request.name}: the placement {', '.join(own)} is unavailable."
             raise Rejected(message, code=PLACEMENT_DOWN, retry_after=PROBE_INTERVAL)
 
@@ -119,7 +110,7 @@ class SplitAcquire(Generic[G]):
         return parts, max(seconds, min(budget, LAST_TRY_MIN))
 
     def _round(self, parts: Sequence[Part], seconds: float) -> Flow[Optional[G]]:
-        """Tries the parts in order, and then waits in one. Returns None if that one refuses the call or fails."""
+        """Tries the parts in order, and then waits in one. Returns None after a mismatch, or if that one refuses or fails."""
         may_wait, full = self._request.wait > 0, []
         for part in parts:
             queue = self._queue(part)
@@ -135,6 +126,8 @@ class SplitAcquire(Generic[G]):
                 if grant := (yield from self._send(part, 0, seconds)):
                     queue.free_at = self._clock()
                     return grant
+                if part in self._refusals and self._refusals[part].code == "placement-mismatch":
+                    return None
             except Rejected as error:
                 if error.code in _LIMIT_CODES:
                     queue.record_rejection(error.code, error.retry_after or 0.0, self._clock())
@@ -180,12 +173,13 @@ class SplitAcquire(Generic[G]):
         except (_Move, AuthError, LeaseLost, WaitTimeout):
             raise
         except RateQueueError as error:
-            if self._resplits < RESPLITS_MAX and self._placements.learn(request, error):
-                self._resplits += 1
-                raise _Resplit(str(error)) from error
-            self._placements.mark_up(part.placement)
+            if self._placements.learn(request, error):
+                # A member was recreated elsewhere, so the next round has other parts.
+                self._is_last_round = False
+            else:
+                self._placements.mark_up(part.placement)
             # An unknown member fails the call, as in any pool. A known one may be missing while its region is restored.
-            is_missing = isinstance(error, NotFound) and not self._placements.knows(part.resources)
+            is_missing = isinstance(error, NotFound) and part.placement == UNKNOWN
             if not error.budget and (is_missing or (isinstance(error, Rejected) and not wait)):
                 raise
             self._refusals[part] = error

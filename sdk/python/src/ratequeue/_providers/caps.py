@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Optional
 
 from .profiles import COUNT_MAX
 
@@ -26,13 +25,12 @@ def of_limits(limits: Mapping[str, Mapping[str, Any]]) -> Caps:
     return caps
 
 
-def of_rejection(detail: str, load: Tokens) -> Caps:
-    """Returns the capacity that the server named when it rejected a load as too large."""
-    found = re.search("([0-9]{1,20}) of at most ([0-9]{1,20})", detail)
-    if found is None:
+def of_rejection(cost: Optional[int], capacity: Optional[int], load: Tokens) -> Caps:
+    """Returns the capacity that the server named when it rejected the cost of a load as too large."""
+    if capacity is None:
         return {}
     costs = {"input": load["input"], "output": load["output"], "load": sum(load.values())}
-    return next(({name: int(found[2])} for name, cost in costs.items() if cost == int(found[1])), {})
+    return next(({name: capacity} for name, amount in costs.items() if amount == cost), {})
 
 
 def apply(caps: Caps, load: Tokens) -> Tokens:

@@ -142,9 +142,9 @@ class Estimates:
     def capped(self, load: Tokens, view: Optional[View], now: float) -> Tokens:
         return caps.apply(self._rejected_caps(now) if view is None else caps.of_limits(view["limits"]), load)
 
-    def note_rejection(self, detail: str, load: Tokens, now: float) -> None:
+    def note_rejection(self, cost: Optional[int], capacity: Optional[int], load: Tokens, now: float) -> None:
         """Keeps the capacity that a rejection names, for use while the resource cannot be read."""
-        self._rejected = (now + FRESH_FOR, {**self._rejected_caps(now), **caps.of_rejection(detail, load)})
+        self._rejected = (now + FRESH_FOR, {**self._rejected_caps(now), **caps.of_rejection(cost, capacity, load)})
 
     def _rejected_caps(self, now: float) -> Caps:
         until, known = self._rejected

@@ -57,7 +57,7 @@ def _read_first(client: Client, candidates: Sequence[Attempt], turn: Turn) -> No
     """Waits until the candidates' resources are known, or cannot be read."""
     core, names = client._core, [attempt.resource for attempt in candidates]
     # A pool across regions does not wait for the reads of the regions that it only overflows into.
-    if not all(map(core.known.get, core.placements.split(names)[0].resources)):
+    if not all(map(core.known.get, core.placements.first_members(names))):
         runner, cold_start = client._runners.current(), candidates[0].estimates(core).cold_start
         runner.run(cold_start.wait(turn, lambda: resources.read_unknown(core, names), core.clock))
 
@@ -125,7 +125,7 @@ def _acquire_estimate(
                 raise
             for attempt in candidates:
                 if client._resource(attempt.resource, fresh=True) is None:
-                    attempt.estimates(core).note_rejection(str(error), load, core.clock())
+                    attempt.estimates(core).note_rejection(error.cost, error.capacity, load, core.clock())
             rejected, load, recaps = load, Attempt.largest_load(core, candidates), recaps + 1
             if load == rejected:
                 raise

@@ -203,6 +203,10 @@ class Attempt:
         return self._request.has_prompt
 
     @property
+    def _only_reads(self) -> bool:
+        return self._request.method in profiles.data()["billing"]["unpriced_load"]["methods"]
+
+    @property
     def maximum(self) -> int:
         """The most output that an estimated request can generate, or 0 if it states no maximum."""
         return (self._request.prompt.maximum or 0) if self.estimated and self._request.generates else 0
@@ -236,12 +240,12 @@ class Attempt:
 
     def needs_empty_load(self, error: ConfigurationError) -> bool:
         """Returns True if a resource that needs dimensions has rejected the default load of a request that only reads."""
-        rule = profiles.data()["billing"]["unpriced_load"]
-        return self.estimated and self._request.method in rule["methods"] and rule["detail"] in str(error)
+        return self.estimated and self._only_reads and error.field == "load"
 
     def switch_to_tokens(self, error: ConfigurationError) -> bool:
         """Switches to :attr:`for_tokens` if a resource that needs dimensions has rejected the load. Returns True then."""
-        if self.for_tokens is None or profiles.data()["billing"]["unpriced_load"]["detail"] not in str(error):
+        # A request that only reads has already replaced its load of 1 with an empty one.
+        if self.for_tokens is None or self._only_reads or error.field != "load":
             return False
         self._request, self.for_tokens = self.for_tokens, None
         return True

@@ -176,10 +176,10 @@ def _release_later(
 
 
 def _reduce(core: Core, lease: LeaseView, feedback: Feedback, error: RateQueueError) -> Feedback:
-    """Returns rejected feedback without its most likely cause, and logs what was dropped."""
-    rest = feedback.reduced()
+    """Returns rejected feedback without the part at fault, and logs what was dropped."""
+    rest = feedback.reduced(error.field)
     dropped = " and ".join(name for name in feedback.fields() if name not in rest.fields())
-    if feedback.observed:
+    if feedback.observed and not rest.observed:
         # The report may name a limit that was removed.
         core.known.invalidate(lease.resource)
     message = "the server rejected the feedback for %s; continuing without %s: %s"
