@@ -24,9 +24,9 @@ kubectl() {{
 """
 
 
-def manual(text):
+def manual(text, page=PAGE):
     """Returns the page's only shell block that contains `text`."""
-    (block,) = (block for block in re.findall(r"```sh\n(.*?) *```", PAGE.read_text(), re.DOTALL) if text in block)
+    (block,) = (block for block in re.findall(r"```sh\n(.*?) *```", page.read_text(), re.DOTALL) if text in block)
     return textwrap.dedent(block)
 
 
@@ -113,6 +113,16 @@ def test_scaling_restarts_no_pod(cluster):
     cluster.cli("cluster status")
     assert [pod.process for pod in cluster.pods()] == processes
     assert cluster.used() == used + 5 + 3
+
+
+def test_a_full_stop_keeps_the_usage(cluster):
+    page, used = PAGE.with_name("upgrade.md"), cluster.used()
+    cluster.shell(manual("--replicas=0", page))
+    wait_for(lambda: [pod for pod in cluster.pods() if pod.is_running()], [])
+    cluster.shell(re.sub(r"REGISTRY/\S+", "ratequeue:current", manual("--reset-then-reuse-values", page)))
+    cluster.wait_until_ready(3)
+    assert cluster.used() == used
+    cluster.acquire_on_each_pod()
 
 
 def test_a_restore_returns_to_the_backup(cluster):

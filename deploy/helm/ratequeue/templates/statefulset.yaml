@@ -16,7 +16,7 @@ spec:
   # Start all pods at once, because the first cannot become ready without the others.
   podManagementPolicy: Parallel
   updateStrategy:
-    type: {{ $update.type }}
+    type: {{ $update.type | default "RollingUpdate" }}
     {{- if eq $update.type "RollingUpdate" }}
     rollingUpdate: {{ toJson $update.rollingUpdate }}
     {{- end }}
