@@ -21,9 +21,6 @@ fi
 "${ruff[@]}" format --quiet --no-cache --check "${files[@]}"
 "${ruff[@]}" check --quiet --no-cache "${files[@]}"
 mapfile -t sources < <(printf '%s\n' "${files[@]}" | grep -vE '(^|/)(test_[^/]*|conftest)\.py$')
-# Two runs, because scripts/bench and tests/compat each have a module named clusters.
-for skipped in ^tests/compat/ '^scripts/\|^tests/docs/'; do
-  # Imports of the unchecked files are treated as Any.
-  printf '%s\n' "${sources[@]}" | grep -v "$skipped" | xargs "$bin/mypy" --strict --cache-dir target/tools/mypy \
-    --scripts-are-modules --follow-imports silent --ignore-missing-imports --allow-untyped-calls
-done
+# Imports of the unchecked files are treated as Any.
+"$bin/mypy" --strict --cache-dir target/tools/mypy --scripts-are-modules \
+  --follow-imports silent --ignore-missing-imports --allow-untyped-calls "${sources[@]}"

@@ -1,17 +1,14 @@
 import json
-import tarfile
 
 import pytest
 from features import PLACES, Resources, wait_for_highest_level
 from launcher import BINARY, serve
-from recorded import RECORDED, RELEASES
+from recorded import RECORDED, extract_archive
 
 
 class Release:
     def __init__(self, name, directory):
-        with tarfile.open(RELEASES / f"{name}.tar.gz") as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)
-            archive.extractall(directory)
+        extract_archive(name, directory)
         self.directory = directory
         self.facts = json.loads((directory / "facts.json").read_text())
         self.openapi = json.loads((directory / "openapi.json").read_text())

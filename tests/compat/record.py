@@ -18,9 +18,9 @@ from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
 
-import clusters
 import definitions
 import features
+import killed_cluster
 import replay
 import restores
 import saved_series
@@ -161,7 +161,7 @@ def main() -> None:
         (out / "facts.json").write_text(json.dumps(facts, indent=1))
         (out / "openapi.json").write_text(json.dumps(document))
         write_archive(name, {path.name: path for path in sorted(out.iterdir())})
-    clusters.record(name, binary, binary)
+    killed_cluster.record(name, binary, binary)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,87 @@
+"""A cluster of any release, killed as a whole, starts with this version and keeps all its usage."""
+
+import json
+import time
+
+import killed_cluster
+import pytest
+import replay
+import state
+from killed_cluster import HOST, NODES, REGION, USAGE_DAYS
+from launcher import BINARY, LocalCluster, eventually, run
+from recorded import RECORDED, extract_archive
+from test_data import assert_contains
+
+LEVEL_SERVED_MIN = 9
+
+
+@pytest.fixture(params=RECORDED)
+def recorded(request, tmp_path):
+    """The stopped cluster, and what the release itself has read from it."""
+    extract_archive(f"{request.param}.cluster", tmp_path)
+    facts = json.loads((tmp_path / "facts.json").read_text())
+    with LocalCluster(BINARY, tmp_path, HOST.format(level=facts["level"])) as cluster:
+        cluster.describe(REGION, *NODES)
+        yield cluster, facts
+
+
+def assert_serves_everything(cluster, facts):
+    highest = cluster.client(1).ok("GET", "/v1/cluster/nodes")["items"][0]["report"]["feature_level_max"]
+    eventually("the level rises", lambda: killed_cluster.levels(cluster) == {highest})
+    for node in map(cluster.client, cluster.running()):
+        assert killed_cluster.read(node).keys() == facts["state"].keys()
+        assert_contains(killed_cluster.read(node), facts["state"])
+
+    if time.time() < facts["recorded_at"] + (USAGE_DAYS - 1) * 86_400:
+        for row in facts["daily_usage"]:
+            rows = node.ok("GET", f"/v1/usage?prefix={row['resource']}&from={row['day']}&to={row['day']}")["items"]
+            assert_contains(rows, [row])
+    # Both slots are still taken, and each can be released.
+    for name, resource in facts["state"].items():
+        if resource["held"]:
+            assert node.request("POST", f"/v1/resources/{name}/acquire", {"load": state.ACQUIRE["load"]})[0] == 429
+            node.ok("POST", f"/v1/leases/{resource['held'][0]['id']}/release")
+    for each in cluster.running():
+        cluster.kill(each)
+        verified = run(BINARY, "verify", "--data", cluster.data_of(each))
+        assert verified.returncode == 0, verified.stdout + verified.stderr
+
+
+def test_all_nodes_start(recorded):
+    cluster, facts = recorded
+    for node in NODES:
+        assert replay.digests(BINARY, cluster.data_of(node)) == facts["digests"][str(node)]
+    killed_cluster.start(cluster, *NODES)
+    assert_serves_everything(cluster, facts)
+
+
+def test_a_node_is_lost_for_good(recorded):
+    cluster, facts = recorded
+    killed_cluster.start(cluster, 1, 2)
+    for node in (1, 2):
+        status, body = cluster.get(node, "/v1/resources/regional-log")
+        if facts["level"] >= LEVEL_SERVED_MIN:
+            assert status == 200
+            continue
+        assert (status, body["code"]) == (503, "feature-not-enabled")
+        assert "Node 3 has not connected" in body["detail"] and "remove-node" in body["detail"]
+        status, _ = cluster.call(node, "POST", "/v1/resources/regional-log/acquire", state.ACQUIRE)
+        assert status == 503
+    assert killed_cluster.levels(cluster) == {facts["level"]}
+    backup = run(BINARY, "backup", "--url", cluster.client(1).url, "--to", cluster.folder / "backup")
+    assert backup.returncode == 0, backup.stderr
+
+    cluster.describe(REGION, 4)
+    cluster.start(4)
+    code, text = cluster.command("replace-node", "--id", "3", "--with", "4").wait()
+    assert code == 0, text
+    assert_serves_everything(cluster, facts)
+
+
+@pytest.mark.parametrize("recorded", [RECORDED[0], "0.6.0"], indirect=True)
+def test_a_lost_node_can_be_removed_instead(recorded):
+    cluster, facts = recorded
+    killed_cluster.start(cluster, 1, 2)
+    code, text = cluster.command("remove-node", "--id", "3", "--shrink").wait()
+    assert code == 0, text
+    assert_serves_everything(cluster, facts)
