@@ -1,8 +1,9 @@
-//! A concurrent histogram. Recording takes two atomic additions, so it is cheap enough for every
-//! command.
+//! A concurrent histogram of whole numbers.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
+
+use prometheus::core::Metric;
+use prometheus::{Histogram, HistogramOpts};
 
 /// Bucket bounds for latencies, in microseconds.
 pub(crate) const TIMES_US: &[u64] = &[
@@ -15,8 +16,7 @@ pub(crate) const TIMES_US: &[u64] = &[
 pub struct AtomicHistogram {
     /// The inclusive upper bound of each bucket except the last, which is unbounded.
     bounds: &'static [u64],
-    counts: Box<[AtomicU64]>,
-    sum: AtomicU64,
+    values: Histogram,
 }
 
 /// A snapshot of a histogram.
@@ -30,22 +30,28 @@ pub struct HistogramCounts {
     pub sum: u64,
 }
 
+#[expect(
+    clippy::cast_precision_loss,
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the library counts in floating point, which is exact up to 2^53"
+)]
 impl AtomicHistogram {
-    /// Creates a histogram with these ascending bounds and an overflow bucket.
+    /// Creates a histogram with these bounds and an overflow bucket.
+    ///
+    /// # Panics
+    /// The bounds do not ascend.
     #[must_use]
+    #[expect(clippy::expect_used, reason = "all bounds are constants")]
     pub fn new(bounds: &'static [u64]) -> Self {
-        debug_assert!(bounds.is_sorted(), "bounds must be sorted for binary search");
-        let counts = (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect();
-        Self { bounds, counts, sum: AtomicU64::new(0) }
+        let buckets = bounds.iter().map(|bound| *bound as f64).collect();
+        let options = HistogramOpts::new("values", "Never exported by this name").buckets(buckets);
+        Self { bounds, values: Histogram::with_opts(options).expect("the bounds ascend") }
     }
 
     /// Records a value.
     pub fn record(&self, value: u64) {
-        let bucket = self.bounds.partition_point(|bound| *bound < value);
-        if let Some(count) = self.counts.get(bucket) {
-            count.fetch_add(1, Ordering::Relaxed);
-        }
-        self.sum.fetch_add(value, Ordering::Relaxed);
+        self.values.observe(value as f64);
     }
 
     /// Records the microseconds between two instants.
@@ -54,18 +60,17 @@ impl AtomicHistogram {
         self.record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// Returns a snapshot. A concurrently recorded value may be missing from the sum.
+    /// Returns a snapshot.
     #[must_use]
     pub fn counts(&self) -> HistogramCounts {
-        let mut count = 0;
-        let mut below = self.counts.iter().map(|n| {
-            count += n.load(Ordering::Relaxed);
-            count
-        });
-
-        let up_to = self.bounds.iter().copied().zip(below.by_ref()).collect();
-        below.for_each(drop);
-        HistogramCounts { up_to, count, sum: self.sum.load(Ordering::Relaxed) }
+        let metric = self.values.metric();
+        let values = metric.get_histogram();
+        let counts = values.get_bucket().iter().map(|bucket| bucket.cumulative_count());
+        HistogramCounts {
+            up_to: self.bounds.iter().copied().zip(counts).collect(),
+            count: values.get_sample_count(),
+            sum: values.get_sample_sum() as u64,
+        }
     }
 }
 

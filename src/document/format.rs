@@ -21,13 +21,9 @@ impl Format {
         }
     }
 
-    /// Detects the format by the extension, or else by the first line. TOML is recognized under
-    /// any extension, as in version 0.1.
+    /// Detects the format by the extension, or else by the first line.
     pub fn detect(path: &Path, text: &str) -> Self {
-        match (Self::of_extension(path), Self::of_content(text)) {
-            (_, Some(Self::Toml)) | (None, None) => Self::Toml,
-            (Some(format), _) | (None, Some(format)) => format,
-        }
+        Self::of_extension(path).or_else(|| Self::of_content(text)).unwrap_or(Self::Toml)
     }
 
     fn of_content(text: &str) -> Option<Self> {

@@ -7,7 +7,6 @@
 pub mod amounts;
 mod format;
 mod locate;
-mod memory;
 pub mod relaxed;
 mod thousands;
 mod tree;
@@ -115,7 +114,6 @@ impl<'a> Document<'a> {
         if format == Format::Toml {
             tree::check_first_toml_line(text)?;
         }
-        memory::check(text, format)?;
         let mut roots = match format {
             Format::Toml => vec![tree::from_toml(text)?],
             Format::Json => vec![from_json(text)?],

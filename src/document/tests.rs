@@ -30,9 +30,8 @@ fn the_format_is_detected_from_the_extension_or_the_content() {
         ("LIMITS.JSON", "nonsense", Json),
         ("limits.json.txt", "{}", Json),
         ("limits.YML", "{a: 1}", Yaml),
-        // TOML content is recognized under any extension, for compatibility with version 0.1.
-        ("cluster.yaml", "name = 'a'", Toml),
-        // Otherwise, a known extension takes precedence over the content.
+        // A known extension takes precedence over the content.
+        ("cluster.yaml", "name = 'a'", Yaml),
         ("limits.toml", "a: 1", Toml),
     ] {
         assert_eq!(Format::detect(Path::new(name), text), format, "{name}: {text}");
@@ -67,7 +66,7 @@ fn an_error_names_its_line_and_cause() {
         (Toml, "[limits.a]\nwindow = '60'", ["line 2", "window", "\"60\""]),
         (Toml, "[limits.a]\nwindow_ms = '1M'", ["line 2", "window_ms", "\"1M\""]),
         (Toml, "[limits.a]\nx-note = 1", ["line 2", "x-note", "unknown field"]),
-        (Toml, "[limits.a]\nwindow_ms = '1y'", ["line 2", "window_ms", "at most 31d"]),
+        (Toml, "[limits.a]\nwindow_ms = '365d'", ["line 2", "window_ms", "at most 31d"]),
         (Toml, "[limits.a]\nwindow = '1s'\nwindow_ms = 5", ["line 1", "duplicate", "window_ms"]),
         (Toml, "[limits.a]\nburst = nan", ["line 2", "NaN", "finite"]),
         (Toml, "\n[limits.a/b]", ["line 2", "TOML", "Quote a name"]),

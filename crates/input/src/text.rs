@@ -5,12 +5,9 @@ use std::borrow::Cow;
 /// Bytes that are not text in a supported encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidText {
-    /// A byte is not valid UTF-8.
-    #[error("line {0} is not valid UTF-8: save the text as UTF-8")]
-    Utf8(usize),
-    /// The text is truncated, or has an unpaired surrogate.
-    #[error("line {0} is not valid UTF-16: save the text as UTF-8")]
-    Utf16(usize),
+    /// A byte sequence is not valid in the encoding.
+    #[error("line {0} is not valid {1}: save the text as UTF-8")]
+    Malformed(usize, &'static str),
     /// The text contains a NUL character.
     #[error(
         "line {0} has a NUL byte, as in binary data, UTF-32, or UTF-16 without a byte order mark: \
@@ -24,13 +21,11 @@ pub enum InvalidText {
 /// # Errors
 /// The bytes are not valid in their encoding, or contain NUL.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, InvalidText> {
-    let text: Cow<'_, str> = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?.into(),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?.into(),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => str::from_utf8(rest)
-            .map_err(|error| InvalidText::Utf8(line_at(rest, error.valid_up_to())))?
-            .into(),
-    };
+    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    if is_malformed {
+        let offset = text.find(char::REPLACEMENT_CHARACTER).unwrap_or_default();
+        return Err(InvalidText::Malformed(line_at(text.as_bytes(), offset), encoding.name()));
+    }
     let text = if text.contains('\r') && !text.contains('\n') {
         text.replace('\r', "\n").into()
     } else {
@@ -40,16 +35,6 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, InvalidText> {
         Some(offset) => Err(InvalidText::Nul(line_at(text.as_bytes(), offset))),
         None => Ok(text),
     }
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, InvalidText> {
-    let invalid = |text: &str| InvalidText::Utf16(line_at(text.as_bytes(), text.len()));
-    let (pairs, odd) = bytes.as_chunks();
-    let mut text = String::with_capacity(pairs.len());
-    for c in char::decode_utf16(pairs.iter().copied().map(unit)) {
-        text.push(c.map_err(|_| invalid(&text))?);
-    }
-    if odd.is_empty() { Ok(text) } else { Err(invalid(&text)) }
 }
 
 /// Returns the number of the line that contains a byte offset, counting from 1.
@@ -76,9 +61,9 @@ mod tests {
 
     #[test]
     fn an_invalid_byte_is_reported_with_its_line() {
-        assert_eq!(decode(b"a\nb\n# M\xfcller\n"), Err(InvalidText::Utf8(3)));
-        assert_eq!(decode(b"\xff\xfea\0\n\0b"), Err(InvalidText::Utf16(2)));
-        assert_eq!(decode(b"\xff\xfe\0\xd8a\0"), Err(InvalidText::Utf16(1)));
+        assert_eq!(decode(b"a\nb\n# M\xfcller\n"), Err(InvalidText::Malformed(3, "UTF-8")));
+        assert_eq!(decode(b"\xff\xfea\0\n\0b"), Err(InvalidText::Malformed(2, "UTF-16LE")));
+        assert_eq!(decode(b"\xff\xfe\0\xd8a\0"), Err(InvalidText::Malformed(1, "UTF-16LE")));
         assert_eq!(decode(b"a\0=\0"), Err(InvalidText::Nul(1)));
         assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(InvalidText::Nul(1)));
     }
