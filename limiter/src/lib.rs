@@ -61,7 +61,8 @@ pub use model::daily::{
     UsageGap, UsageKey, UsagePeriod, UsageRow, month_of,
 };
 pub use model::definition::{
-    Amounts, Budgets, Definition, Entries, LaneFields, Paths, QueueFields,
+    Amounts, Budgets, Definition, Entries, Fingerprint, LaneFields, Paths, QueueFields,
+    is_cache_price,
 };
 pub use model::edit::{Added, Change, Edit, EditAttempt, Loss, Lost, Omitted};
 pub use model::event::{
@@ -78,7 +79,7 @@ pub use model::level::{
     LEVEL_DELETE_USAGE, LEVEL_EDITS, LEVEL_ENDINGS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK,
     LEVEL_FEES, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX, LEVEL_MONTHS, LEVEL_NAMES, LEVEL_NOISE,
     LEVEL_PACE, LEVEL_RECOVERY, LEVEL_REGIONS, LEVEL_REMOVALS, LEVEL_RESTORES, LEVEL_RESTS,
-    LEVEL_SHARING,
+    LEVEL_SERVED_MIN, LEVEL_SHARING,
 };
 pub use model::load::{BadLoad, Load, Uncounted};
 pub use model::name::{

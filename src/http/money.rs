@@ -8,7 +8,7 @@
 use ratequeue_api::ErrorCode;
 use ratequeue_api::usage::UsageUpdate;
 use ratequeue_input::money;
-use ratequeue_limiter::{NamePattern, ResourceName, SPEND, SetUsage};
+use ratequeue_limiter::{NamePattern, ResourceName, SPEND, SetUsage, is_cache_price};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -96,14 +96,14 @@ pub async fn check_patch(
         amounts::at(&patch, &["prices", key]).is_some()
             || own.iter().any(|path| path == "prices" || *path == format!("prices.{key}"))
     };
-    let inherited = prices.keys().filter(|key| key.starts_with("cache_") && !is_given(key));
+    let inherited = prices.keys().filter(|key| is_cache_price(key) && !is_given(key));
     match inherited.map(String::as_str).collect::<Vec<_>>().join(" and ") {
         keys if keys.is_empty() => Ok(()),
         keys => Err(Failure::new(
             ErrorCode::InvalidResource,
             format!(
-                "prices.input changes, but {keys} would keep following the template, whose input \
-                 price differs. Set {keys} too."
+                "prices.input changes, but {keys} would keep the template's value, which belongs to \
+                 another input price. Set {keys} too."
             ),
         )),
     }

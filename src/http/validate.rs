@@ -1,7 +1,7 @@
 //! Resolves definitions without a node, for the command line. The handlers use the same conversions.
 
-use ratequeue_api::{ErrorCode, Problem, Resource, ResourceView};
-use ratequeue_limiter::{Change, Definition, InvalidResource, Omitted, ResourceSpec};
+use ratequeue_api::{Problem, Resource, ResourceView};
+use ratequeue_limiter::{Change, Definition, InvalidResource, Omitted, Refusal, ResourceSpec};
 
 use super::convert;
 use super::problem::Failure;
@@ -34,14 +34,15 @@ pub fn resolved(config: &Resource, parents: &[Definition]) -> Result<ResourceVie
     else {
         return Err(problem(Failure::bad_request("The request is not a put.")));
     };
-    let spec = match omitted {
-        Omitted::Read { spec, is_edited } if is_edited || parents.is_empty() => *spec,
-        Omitted::Read { .. } | Omitted::Kept | Omitted::Inherited => {
-            let invalid =
-                |bad| problem(Failure::new(ErrorCode::InvalidResource, format!("{bad}.")));
-            inheriting(&definition, parents).map_err(invalid)?
+    let inherited = inherited(parents);
+    let own = match omitted {
+        Omitted::Read { spec, seen } => {
+            definition.put_back(&spec, &seen, Some(&inherited).filter(|_| !parents.is_empty()))
         }
+        Omitted::Kept | Omitted::Inherited => definition.clone(),
     };
+    let invalid = |bad| problem(Refusal::InvalidResource(bad).into());
+    let spec = own.inheriting(&inherited).resolve().map_err(invalid)?;
     let mut view = convert::settings(&spec);
     view.own = definition.paths();
     Ok(view)
@@ -55,8 +56,11 @@ pub fn inheriting(
     own: &Definition,
     parents: &[Definition],
 ) -> Result<ResourceSpec, InvalidResource> {
-    let inherited = parents.iter().rfold(Definition::default(), |below, it| it.inheriting(&below));
-    own.inheriting(&inherited).resolve()
+    own.inheriting(&inherited(parents)).resolve()
+}
+
+fn inherited(parents: &[Definition]) -> Definition {
+    parents.iter().rfold(Definition::default(), |below, it| it.inheriting(&below))
 }
 
 fn problem(failure: Failure) -> Box<Problem> {

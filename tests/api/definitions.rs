@@ -174,6 +174,29 @@ async fn a_change_that_would_discard_spend_fails_also_as_a_dry_run() {
 }
 
 #[tokio::test]
+async fn an_edited_export_follows_its_template_in_all_that_was_not_edited() {
+    let node = node().await;
+    let client = &node.client;
+    client.patch(MODELS, json!({"limits": {"more": concurrency(7)["slots"]}})).await.is(200);
+    let mut model = client.patch(MODEL, json!({"limits": {"slots": {"quota": 50}}})).await.body;
+    let mut models = client.get(MODELS).await.body;
+    (models["prices"], models["budgets"]) =
+        (billing()["prices"].clone(), billing()["budgets"].clone());
+    models["limits"]["gained"] = concurrency(99)["slots"].clone();
+    assert_eq!(client.put(MODELS, models).await.is(200).body["usage_days"], 35);
+
+    model["limits"]["slots"]["quota"] = json!(60);
+    model["limits"].as_object_mut().unwrap().remove("more");
+    let model = client.put(MODEL, model).await.body;
+    assert_eq!(model["own"], json!(["limits.more", "limits.slots.quota"]));
+    assert_eq!(
+        (&model["limits"]["gained"]["quota"], &model["usage_days"]),
+        (&json!(99), &json!(35))
+    );
+    assert_eq!(spend(client, 20).await, 10);
+}
+
+#[tokio::test]
 async fn an_added_budget_leaves_the_others_to_the_template() {
     let node = node().await;
     let client = &node.client;
@@ -201,6 +224,11 @@ async fn a_plan_must_take_effect_and_leave_a_cap() {
     client.put(ACME, plan).await.is(422);
     let joined = client.patch(ACME, json!({"plan": "pro", "follow": ["limits"]})).await.body;
     assert_eq!(joined["limits"]["pro"]["quota"], 12 * UNIT);
+    for limits in [concurrency(1), cap("daily", 5, "day")] {
+        let put = client.put(ACME, json!({"plan": "pro", "limits": limits})).await;
+        put.is(422).assert_detail(&["has the cap pro"]);
+    }
+    client.put(ACME, json!({"plan": "pro", "limits": cap("own", 50, "month")})).await.is(200);
 
     let daily = json!({"daily": {"kind": "rate", "quota": 5, "period": "day"}});
     client.put("/v1/templates/trial", json!({"limits": daily})).await.is(201);
@@ -224,6 +252,10 @@ async fn a_lane_keeps_what_it_has_used_of_a_daily_ceiling() {
     client.put(MODELS, models(&["ac*"])).await.is(200);
     client.put(MODELS, models(&[])).await.is(409).assert_detail(&["ac*.max.daily, up to 4"]);
     assert_eq!(spend(client, 4).await, 1);
+    let mut plan = models(&[]);
+    plan.as_object_mut().unwrap().remove("match");
+    client.put("/v1/templates/free", plan).await.is(201);
+    client.patch(MODEL, json!({"plan": "free", "lanes": {"other": {"weight": 2}}})).await.is(409);
     client.patch(MODELS, json!({"lanes": {"ac*": null}})).await.is(200);
     assert_eq!(spend(client, 4).await, 4);
 }

@@ -154,9 +154,16 @@ async fn a_new_input_price_does_not_inherit_the_prices_of_cached_tokens() {
     let patch =
         async |prices| client.patch("/v1/resources/model:a", json!({"prices": prices})).await;
     patch(json!({"input": "0.25"})).await.is(422).assert_detail(&["cache_read and cache_write"]);
-    patch(json!({"input": "3.00", "output": "1.25"})).await.is(200);
+    patch(json!({"output": "1.25"})).await.is(200);
     patch(json!({"input": "0.25", "cache_read": "0.03"})).await.is(422);
     patch(json!({"input": "0.25", "cache_read": "0.03", "cache_write": "0.30"})).await.is(200);
     patch(json!({"input": "0.20"})).await.is(200);
-    client.patch("/v1/templates/models", json!({"prices": {"input": "2.00"}})).await.is(200);
+    let gained = json!({"prices": {"input": "2.00", "cache_write_1h": "4.00"}});
+    client.patch("/v1/templates/models", gained).await.is(200);
+    let prices = client.get("/v1/resources/model:a").await.body["prices"].take();
+    assert_eq!((prices.get("cache_write_1h"), &prices["cache_write"]), (None, &json!(300_000)));
+
+    // Repeating the template's input price loses none of its other prices.
+    let same = client.patch("/v1/resources/model:b", json!({"prices": {"input": "2.00"}})).await;
+    assert_eq!(same.is(200).body["prices"]["cache_write_1h"], 4_000_000);
 }

@@ -152,6 +152,23 @@ async fn spend_beyond_the_cap_is_copied_in_full() {
 }
 
 #[tokio::test]
+async fn lasting_usage_reaches_a_renamed_limit_or_the_copy_fails() {
+    let node = InProcessNode::start().await;
+    let client = &node.client;
+    let daily = json!({"kind": "rate", "quota": 9, "period": "day"});
+    let limits = |name: &str, limit: Value| json!({name: limit, "daily": daily});
+    template(client, "old", limits("monthly", monthly(10)["cap"].clone())).await;
+    template(client, "new", limits("cap", cap(10)["cap"].clone())).await;
+    client.post(&url("old:a", "/usage"), json!({"used": {"monthly": 8, "daily": 1}})).await.is(200);
+    assert_stderr(&cli(client, COPY).await, 1, &["new:a has no limit named monthly"]);
+
+    let renamed = json!({"match": "new:*", "limits": limits("cap", monthly(10)["cap"].clone())});
+    client.put("/v1/templates/new", renamed).await.is(200);
+    assert_exit(&cli(client, COPY).await, 0);
+    assert_eq!(gauge(client, "new:a").await, (10, 8));
+}
+
+#[tokio::test]
 async fn a_copy_that_cannot_be_complete_changes_nothing() {
     let node = InProcessNode::start().await;
     let client = &node.client;

@@ -430,7 +430,8 @@ async fn doctor_names_the_overrides_from_level_9_that_lack_budgets_or_prices() {
 
     let node = node.upgraded().await;
     // Another change of an override does not hide what it lacks.
-    ok(&node.client, "resource set m:tuned --rate 6/1s").await;
+    ok(&node.client, "template create fast --rate 6/1s").await;
+    ok(&node.client, "resource set m:tuned --plan fast --follow limits").await;
     let fixes = [
         "template set nested --follow budgets --follow prices",
         "resource set m:tuned --follow budgets --follow prices",

@@ -50,6 +50,19 @@ def charges(model: Model, request: Acquire, load: int, has_regions: bool) -> dic
     }
 
 
+def counted(model: Model, request: Acquire, load: int, has_regions: bool) -> dict[str, dict[str, int]]:
+    """Returns the part of the charges that counts. Except for spend and in a copy, debt is at most one quota."""
+
+    def room(name: str, limit: str, amount: int) -> int:
+        spec, used = model.limits(name)[limit], model.used.get(name, {}).get(limit, 0)
+        return amount if spec["cost"] == "spend" or has_regions else min(amount, max(0, 2 * spec["quota"] - used))
+
+    return {
+        name: {limit: room(name, limit, amount) for limit, amount in amounts.items()}
+        for name, amounts in charges(model, request, load, has_regions).items()
+    }
+
+
 def admit(model: Model, request: Acquire, has_regions: bool) -> None:
     """Raises `Rejected` with every reason that the server could give."""
     definition = model.definition(Key(RESOURCES, request.resource))
@@ -70,7 +83,7 @@ def admit(model: Model, request: Acquire, has_regions: bool) -> None:
 
 
 def charge(model: Model, request: Acquire, has_regions: bool) -> None:
-    for name, amounts in charges(model, request, request.load + request.excess, has_regions).items():
+    for name, amounts in counted(model, request, request.load + request.excess, has_regions).items():
         for limit, amount in amounts.items():
             if amount:
                 used = model.used.setdefault(name, {})

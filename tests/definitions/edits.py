@@ -21,6 +21,9 @@ def put(own: Tree, body: Tree, replace: bool) -> Tree:
 
 
 def patch(own: Tree, below: Tree, body: Tree) -> Tree:
+    # Only a read that is put back unedited has no fields.
+    if not body:
+        return own
     for path in body.get("follow", []):
         own = {} if path == "*" else follow(own, below, tuple(path.split(".")))
     layer = {field: value for field, value in body.items() if field in (*FIELDS, *SECTIONS)}
@@ -67,6 +70,8 @@ def keeping(own: Tree, below: Tree, wanted: Tree) -> Tree:
     for name, limit in wanted["limits"].items():
         if not limit.keys() <= effective(over(below, own))["limits"].get(name, {}).keys():
             own = replaced(own, ("limits", name), complete(limit))
+    if missing := wanted["lanes"].keys() - effective(over(below, own))["lanes"].keys():
+        own = over(own, {"lanes": {lane: {} for lane in missing}})
     # A lane inherits from shorter prefixes, so one addition can make another necessary.
     while missing := difference(settings(effective(over(below, own))), settings(wanted)):
         own = over(own, missing)

@@ -126,12 +126,17 @@ class Model:
     def check_joining(self, old: "Model", change: Change) -> None:
         """A new plan must give the name its limits, and leave it a cap on spend."""
         key, stored = change.key, self.stored[change.key]
-        is_spelled_out = change.method == "PUT" and "limits" in change.body
-        if stored.plan in (None, old.stored.get(key, Stored()).plan) or is_spelled_out:
+        if not (plan := change.body.get("plan")):
             return
-        is_hidden = COMPLETE in stored.own.get("limits", {}) and self.merged(Key(TEMPLATES, stored.plan)).get("limits")
+        is_new, limits = plan != old.stored.get(key, Stored()).plan, self.limits(key.name).values()
+        if change.method == "PUT" and "limits" in change.body:
+            wanted = (self.definition(Key(TEMPLATES, plan)) or {})["limits"].values()
+            is_hidden = any(cap["cost"] == "spend" and counts(cap) not in map(counts, limits) for cap in wanted)
+        else:
+            has_limits = bool(self.merged(Key(TEMPLATES, plan)).get("limits"))
+            is_hidden = is_new and COMPLETE in stored.own.get("limits", {}) and has_limits
         caps = [name for name, limit in old.limits(key.name).items() if limit["cost"] == "spend"]
-        is_capped = any(limit.get("cost") == "spend" for limit in self.limits(key.name).values())
+        is_capped = not is_new or any(limit.get("cost") == "spend" for limit in limits)
         if is_hidden or (not is_capped and any(at(change.body, ("limits", name)) is not None for name in caps)):
             raise Rejected("invalid-resource")
 
@@ -175,15 +180,22 @@ class Model:
                 self.used_ceilings.setdefault(name, set()).update(kept)
             is_named = change.method == "PATCH" and at(change.body, ("limits", limit)) is None
             is_lost |= not heirs[limit] and is_protected(before[limit]) and not is_named
-            if heirs[limit] and is_protected(before[limit]) and not (change.method == "PATCH" and "lanes" in change.body):
+            if heirs[limit] and is_protected(before[limit]):
                 # Any usage of the limit may be that of a prefix.
                 lanes = {lane for model in (old, self) for lane in (model.definition(key) or {})["lanes"]}
                 is_lost |= any(
                     old.has_ceiling(name, lane, limit) and not self.has_ceiling(name, lane, heir)
                     for lane in lanes
-                    if lane.endswith("*") or (lane, limit) in ceilings
+                    if (lane.endswith("*") or (lane, limit) in ceilings) and not removes_ceiling(change, lane, limit)
                 )
         return is_lost
+
+
+def removes_ceiling(change: Change, lane: str, limit: str) -> bool:
+    """True if a patch has a null on the path to a lane's ceiling, or to that of a prefix above it."""
+    keys = [key for key in change.body.get("lanes") or () if covers(key, lane)]
+    paths = [("lanes",), *(("lanes", key, "max", limit)[:depth] for key in keys for depth in (2, 3, 4))]
+    return change.method == "PATCH" and any(at(change.body, path) is None for path in paths)
 
 
 def counts(limit: Tree) -> tuple[object, ...]:

@@ -48,6 +48,10 @@ def comparable(shown: Tree) -> Tree:
     return definition | {"uncapped_waits": shown.get("uncapped_waits", False)}
 
 
+def nonzero(charges: Tree) -> Tree:
+    return {name: {limit: units for limit, units in limits.items() if units} for name, limits in charges.items()}
+
+
 def expect(what: str, actual: Any, expected: Any) -> None:
     if actual != expected and isinstance(actual, dict) and isinstance(expected, dict):
         for key in sorted(actual.keys() | expected.keys()):
@@ -171,7 +175,12 @@ class Player:
             self.check_usage(name, name)
             return name not in self.unreported
 
+        def is_confirmed() -> bool:
+            return all(report["age_ms"] == 0 for report in self.get("/v1/cluster/reports")[1]["items"])
+
         eventually(f"{name} has the usage {self.model.used.get(name)}", is_reported, REPORT_S, every_s=0.02)
+        # A copy takes no other usage from the global group while its report is open.
+        eventually("the region's report is confirmed", is_confirmed, REPORT_S, every_s=0.02)
 
     def put_back(self, step: PutBack) -> None:
         status, read = self.get(step.key.url)
@@ -196,9 +205,9 @@ class Player:
             self.outcomes[f"acquire {lease['code']}"] += 1
             return
         assert status == 200, f"expected a grant, but the node returned {status} {lease}"
-        budgets = acquires.charges(self.model, request, request.load, self.has_regions)
+        budgets = acquires.counted(self.model, request, request.load, self.has_regions)
         del budgets[request.resource]
-        expect("the charges to budgets", lease.get("budgets", {}), budgets)
+        expect("the charges to budgets", nonzero(lease.get("budgets", {})), nonzero(budgets))
         used = request.load + request.excess
         status, released = self.send("POST", f"/v1/leases/{lease['id']}/release", {"used": used})
         expect("the release's status", status, 200)

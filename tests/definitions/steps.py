@@ -221,7 +221,7 @@ class Steps:
         if kind == "limits":
             return {"limits": self.limits_patch(key, definition["limits"])}
         if kind == "plan":
-            return {"plan": self.plan(model, key)} | self.pick({}, {"follow": ["limits"]})
+            return {"plan": self.plan(model, key), **self.pick({}, {"follow": ["limits"]})}
         if kind == "follow":
             paths = [path for path, _ in leaves(model.stored[key].own)] if key in model.stored else []
             # The other fields of a limit have defaults that the model lacks.

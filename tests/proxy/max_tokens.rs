@@ -51,7 +51,7 @@ async fn a_maximum_above_a_ceiling_or_a_budget_is_not_reserved() {
         json!({"limits": limits, "lanes": {"*": {"max": {"day": 400}}}}),
         json!({"limits": limits, "lanes": {}, "budgets": ["small"]}),
     ] {
-        setup.define(resource).await;
+        setup.node.client.put("/v1/resources/llm%2Fm?discard_usage=true", resource).await.is(200);
         assert_eq!(setup.load_of("m", setup.proxy.chat(), "", "{}").await["output"], 200);
     }
 }

@@ -1,7 +1,6 @@
 //! Containers, which contain no rules about limits or leases.
 
 pub(crate) mod ended;
-pub(crate) mod hash;
 pub(crate) mod id_schedule;
 pub(crate) mod index;
 pub(crate) mod lane_order;

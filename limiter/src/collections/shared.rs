@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::collections::hash::hash_of;
+use crate::model::hash::hash_of;
 
 /// The size of the cache. Resources that are created together have few distinct specs.
 const KNOWN: usize = 256;

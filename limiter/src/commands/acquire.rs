@@ -1,12 +1,12 @@
 //! The acquire command, which is granted, queued or refused.
 
 use crate::caps;
-use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
 use crate::lease::budgets::Quote;
 use crate::lease::transitions::Submission;
 use crate::model::command::{Acquire, NO_CALL};
 use crate::model::event::{EventKind, Rejection};
+use crate::model::hash::hash_of;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::name::LaneName;
 use crate::model::outcome::{LeaseState, Outcome, Refusal, Reply};

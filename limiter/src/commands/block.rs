@@ -1,7 +1,6 @@
 //! The commands of blocks. `model/block.rs` introduces the terms.
 
 use crate::caps;
-use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
 use crate::lease::transitions::GrantStamp;
 use crate::model::block::{
@@ -9,6 +8,7 @@ use crate::model::block::{
 };
 use crate::model::command::NO_CALL;
 use crate::model::event::EventKind;
+use crate::model::hash::hash_of;
 use crate::model::ids::{BlockId, LeaseSeq, ResourceId};
 use crate::model::lease_id::LeaseId;
 use crate::model::load::Load;

@@ -2,10 +2,10 @@
 //! describes the protocol.
 
 use crate::caps;
-use crate::collections::hash::stored_of;
 use crate::limit::Usage;
 use crate::model::copies::{Amount, BudgetReport, BudgetView, ChargeBudgets, Receipt, SyncBudgets};
 use crate::model::event::{BudgetEvent, EventKind};
+use crate::model::hash::stored_of;
 use crate::model::ids::ResourceId;
 use crate::model::name::LimitName;
 use crate::model::outcome::{Outcome, Reply};

@@ -3,10 +3,10 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::collections::hash::hash_of;
 use crate::collections::prefixes::under;
 use crate::lease::access::Legacy;
 use crate::model::edit::{Change, Edit};
+use crate::model::hash::hash_of;
 use crate::model::ids::ResourceId;
 use crate::model::name::{NamePattern, ResourceName};
 use crate::model::outcome::{Outcome, Refusal, Reply};

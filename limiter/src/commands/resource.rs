@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
 use crate::model::command::{
     DeleteResource, PatchResource, Pause, PutClaimed, PutResource, Resume,
@@ -10,6 +9,7 @@ use crate::model::command::{
 use crate::model::condition::{BudgetScope, Condition};
 use crate::model::edit::{Change, Edit, EditAttempt};
 use crate::model::event::EventKind;
+use crate::model::hash::hash_of;
 use crate::model::ids::ResourceId;
 use crate::model::name::{NamePattern, ResourceName};
 use crate::model::outcome::{Outcome, Refusal, Reply, ResourceView};

@@ -7,12 +7,12 @@
 //! its reserves count, or else too little is withheld from the other lanes.
 
 use crate::caps;
-use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
 use crate::limit::Debt;
 use crate::limit::part::{Part, PartKind};
 use crate::model::command::SetUsage;
 use crate::model::event::{EventKind, UsageChange};
+use crate::model::hash::hash_of;
 use crate::model::ids::{LaneId, ResourceId};
 use crate::model::level::Level;
 use crate::model::name::{LaneName, LimitName};

@@ -7,7 +7,6 @@
 //! The gate of such a limit keeps the cap. It only adds to what the counter holds back.
 
 use crate::model::level::Level;
-use crate::model::price::SPEND;
 use crate::model::spec::LimitSpec;
 
 /// The usage that a rate limit counts beyond its capacity.
@@ -21,7 +20,6 @@ pub(crate) enum Debt {
 
 impl LimitSpec {
     pub(crate) fn debt(&self, level: Level) -> Debt {
-        let is_money = self.cost.dimension().is_some_and(|name| name.as_str() == SPEND);
-        if is_money && level.counts_spend_in_full() { Debt::Full } else { Debt::Capped }
+        if self.counts_spend() && level.counts_spend_in_full() { Debt::Full } else { Debt::Capped }
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::model::condition::{BudgetScope, Condition};
-use crate::model::definition::{Definition, Paths};
+use crate::model::definition::{Definition, Fingerprint, Paths};
 use crate::model::level::LEVEL_EDITS;
 use crate::model::name::{BudgetEntry, LaneKey, LimitName, NamePattern, RequestId, ResourceName};
 use crate::model::patch::{Patch, ResourcePatch};
@@ -88,13 +88,13 @@ pub enum Omitted {
     Kept,
     /// All are inherited.
     Inherited,
-    /// The put returns the result of a read, so they are inherited too. If someone has edited that
-    /// result, or there is nothing to inherit from, they have the values of `spec` instead.
+    /// The put returns the result of a read, so they are inherited too. Those that someone has edited
+    /// have the values of `spec` instead: see [`Definition::put_back`].
     Read {
         /// The effective definition in the request.
         spec: Box<ResourceSpec>,
-        /// True if that differs from the one that was read.
-        is_edited: bool,
+        /// That of the definition that was read; empty if it is unknown.
+        seen: Fingerprint,
     },
 }
 

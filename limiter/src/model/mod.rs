@@ -12,6 +12,7 @@ pub(crate) mod definition;
 pub(crate) mod edit;
 pub(crate) mod event;
 pub(crate) mod feedback;
+pub(crate) mod hash;
 pub(crate) mod ids;
 pub(crate) mod lane;
 pub(crate) mod lease_id;

@@ -199,6 +199,11 @@ impl LaneKey {
     pub fn lane(&self) -> Option<LaneName> {
         self.prefix().is_none().then(|| LaneName(self.0.clone()))
     }
+
+    /// Returns true if this is the same key, or a prefix of it.
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        self == other || self.prefix().is_some_and(|prefix| other.as_str().starts_with(prefix))
+    }
 }
 
 impl LimitName {

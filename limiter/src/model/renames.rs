@@ -9,6 +9,12 @@ use crate::model::price::SPEND;
 use crate::model::spec::{LimitSpec, ResourceSpec};
 
 impl LimitSpec {
+    /// Returns true if the limit's cost is `spend`.
+    #[must_use]
+    pub fn counts_spend(&self) -> bool {
+        self.cost.dimension().is_some_and(|name| name.as_str() == SPEND)
+    }
+
     /// Returns true if usage under one limit is also usage under the other.
     pub(crate) fn counts_like(&self, other: &Self) -> bool {
         (&self.cost, self.rule.window_ms(), self.calendar())
@@ -21,10 +27,12 @@ impl ResourceSpec {
     /// whose quota is not open.
     pub fn lasting_limits(&self) -> impl Iterator<Item = (&LimitName, &LimitSpec)> {
         self.limits.iter().filter(|(_, limit)| {
-            let is_spend = limit.cost.dimension().is_some_and(|name| name.as_str() == SPEND);
             let is_open = self.feedback.adaptive && limit.rule.quota() >= caps::OPEN_QUOTA;
             let is_long = |window_ms| window_ms >= caps::LASTING_WINDOW_MS_MIN && !is_open;
-            limit.rule.window_ms().is_some_and(|window_ms| is_spend || is_long(window_ms))
+            limit
+                .rule
+                .window_ms()
+                .is_some_and(|window_ms| limit.counts_spend() || is_long(window_ms))
         })
     }
 

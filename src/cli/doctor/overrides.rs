@@ -5,6 +5,7 @@ use ratequeue_limiter::SPEND;
 
 use super::finding::Finding;
 use crate::cli::resource::inventory::{Defined, Definitions};
+use crate::cli::resource::own;
 
 /// Maximum number of definitions that are named.
 const FINDINGS_MAX: usize = 20;
@@ -12,7 +13,7 @@ const FINDINGS_MAX: usize = 20;
 /// Returns a warning for each such definition. `can_follow` is true from feature level 10.
 pub fn lacking(all: &Definitions, can_follow: bool) -> Vec<Finding> {
     // A budget must have neither budgets nor prices.
-    let candidates = all.iter().filter(|it| it.plan.is_none() && !it.spec.counts(SPEND));
+    let candidates = all.iter().filter(|it| !it.spec.counts(SPEND));
     let mut found = candidates.filter_map(|it| finding(it, all.above(&it.key)?, can_follow));
     let mut findings: Vec<_> = found.by_ref().take(FINDINGS_MAX).collect();
     let more = found.count();
@@ -42,6 +43,8 @@ fn finding(own: &Defined, template: &Defined, can_follow: bool) -> Option<Findin
     if spec.prices.is_empty() && !above.prices.is_empty() {
         fields.push(("prices", "--follow prices".to_owned()));
     }
+    // What a plan supplies is not this definition's to lack.
+    fields.retain(|(field, _)| own.own.iter().any(|path| own::covers(field, path)));
     fields.first()?;
 
     let (names, flags): (Vec<_>, Vec<_>) = fields.into_iter().unzip();

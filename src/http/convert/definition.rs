@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use ratequeue_api::config::{Limit, LimitPatch as WireLimitPatch};
 use ratequeue_api::resource::LeaseTimes;
 use ratequeue_api::{
-    ErrorCode, Resource, ResourcePatch as WireResourcePatch, ResourceView as WireResourceView,
+    Resource, ResourcePatch as WireResourcePatch, ResourceView as WireResourceView,
 };
 use ratequeue_limiter::{
-    Added, Budgets, Change, Cost, Definition, Entries, FeedbackPatch, Grants, InvalidResource,
-    LeasePatch, LimitDraft, LimitName, LimitPatch, NamePattern, Omitted, Patch, Paths, QueueFields,
-    QueuePatch, ResourceName, ResourcePatch, ResourceSpec, ResourceView, ZoneName, caps,
+    Added, Budgets, Change, Cost, Definition, Entries, FeedbackPatch, Fingerprint, Grants,
+    InvalidResource, LeasePatch, LimitDraft, LimitName, LimitPatch, NamePattern, Omitted, Patch,
+    Paths, QueueFields, QueuePatch, Refusal, ResourceName, ResourcePatch, ResourceSpec,
+    ResourceView, ZoneName, caps,
 };
 use ratequeue_raft::calendar;
 
@@ -22,6 +23,10 @@ use crate::service::wire_pause;
 /// Maximum number of paths in `own` or `follow`.
 const PATHS_MAX: usize = 2_048;
 
+/// The hexadecimal digits of each part of a fingerprint, and more parts than any definition has.
+const PART_DIGITS: usize = 12;
+const PARTS_MAX: usize = 128;
+
 type NameParser = fn(&str) -> Result<LimitName, Failure>;
 
 fn limit_name(name: &str) -> Result<LimitName, Failure> {
@@ -29,15 +34,15 @@ fn limit_name(name: &str) -> Result<LimitName, Failure> {
 }
 
 fn invalid(error: InvalidResource) -> Failure {
-    Failure::new(ErrorCode::InvalidResource, format!("{error}."))
+    Refusal::InvalidResource(error).into()
 }
 
 fn time_zone(limit: &str, text: &str) -> Result<ZoneName, Failure> {
     calendar::zone(text).map_err(|why| {
-        Failure::new(
-            ErrorCode::InvalidResource,
-            format!("limits.{limit}.time_zone is {text:?}: {why}."),
-        )
+        invalid(InvalidResource::new(
+            format!("limits.{limit}.time_zone"),
+            format!("is {text:?}: {why}"),
+        ))
     })
 }
 
@@ -77,9 +82,8 @@ pub fn put(
     };
     let spec = existing_spec(body)?;
     let definition = Definition::with_paths(&spec, &paths("own", own)?);
-    let is_edited =
-        !body.checksum.as_ref().is_some_and(|sum| sum.starts_with(&spec_checksum(&spec)));
-    let omitted = Omitted::Read { spec: spec.into(), is_edited };
+    let seen = body.checksum.as_deref().and_then(fingerprint).unwrap_or_default();
+    let omitted = Omitted::Read { spec: spec.into(), seen };
     Ok(Change::Put { pattern, definition, omitted, plan })
 }
 
@@ -115,8 +119,16 @@ fn paths(field: &str, paths: &[String]) -> Result<Paths, Failure> {
     Ok(paths.iter().cloned().collect())
 }
 
-fn spec_checksum(spec: &ResourceSpec) -> String {
-    format!("{:016x}", spec.checksum())
+/// Writes the fingerprint of a definition, and then a checksum of its name.
+fn checksum(view: &ResourceView) -> String {
+    let parts = view.spec.fingerprint().into_iter().map(|part| format!("{part:0PART_DIGITS$x}"));
+    parts.chain([name_checksum(&view.name)]).collect()
+}
+
+/// Reads the fingerprint in a [`checksum`].
+fn fingerprint(checksum: &str) -> Option<Fingerprint> {
+    let parts = checksum.as_bytes().chunks_exact(PART_DIGITS).take(PARTS_MAX);
+    parts.map(|digits| u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()).collect()
 }
 
 fn name_checksum(name: &ResourceName) -> String {
@@ -125,9 +137,10 @@ fn name_checksum(name: &ResourceName) -> String {
 
 /// Makes the read of another name count as edited, because it may have had another template.
 pub fn note_copy(change: &mut Change, body: &Resource, name: &ResourceName) {
-    if let Change::Put { omitted: Omitted::Read { is_edited, .. }, .. } = change {
-        *is_edited |=
-            !body.checksum.as_ref().is_some_and(|sum| sum.ends_with(&name_checksum(name)));
+    if let Change::Put { omitted: Omitted::Read { seen, .. }, .. } = change
+        && !body.checksum.as_ref().is_some_and(|sum| sum.ends_with(&name_checksum(name)))
+    {
+        seen.clear();
     }
 }
 
@@ -275,7 +288,7 @@ pub fn resource_view(view: &ResourceView, placement: &str) -> WireResourceView {
     };
     resource.plan = view.lineage.as_ref().and_then(|it| it.plan.as_ref()).map(name);
     resource.follows = view.lineage.as_ref().and_then(|it| it.above.as_ref()).map(name);
-    resource.checksum = spec_checksum(&view.spec) + &name_checksum(&view.name);
+    resource.checksum = checksum(view);
     resource.paused = view.paused.as_ref().map(wire_pause);
     resource.version = view.version;
     resource.effective_index = view.effective_index;

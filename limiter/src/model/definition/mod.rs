@@ -13,6 +13,7 @@
 //! that layer says. Defaults are filled in last, because some depend on other settings.
 
 mod budgets;
+mod export;
 mod layer;
 mod patching;
 mod resolve;
@@ -20,6 +21,7 @@ mod resolve;
 use serde::{Deserialize, Serialize};
 
 pub use budgets::Budgets;
+pub use export::Fingerprint;
 pub use layer::{Entries, Paths};
 use layer::{Layer, child, is_whole, layer, leads_to};
 
@@ -96,11 +98,27 @@ layer!(LimitPatch {
     kind, algorithm, quota, window_ms, burst, cost, true_up, overdraft, period, time_zone
 } LimitPatch::after);
 
+/// Returns true for the key of a price for cached tokens.
+#[must_use]
+pub fn is_cache_price(key: &str) -> bool {
+    key.starts_with("cache_")
+}
+
 impl Definition {
-    /// Fills what this definition leaves open from the one below.
+    /// Fills what this definition leaves open from the one below. The prices of cached tokens belong to
+    /// an input price, so a definition that sets that inherits none of them.
     #[must_use]
     pub fn inheriting(&self, below: &Self) -> Self {
-        self.over(below)
+        let mut full = self.over(below);
+        if self.sets_input_price() {
+            let is_own = |key: &PriceKey| self.prices.entries.contains_key(key);
+            full.prices.entries.retain(|key, _| is_own(key) || !is_cache_price(key.as_str()));
+        }
+        full
+    }
+
+    fn sets_input_price(&self) -> bool {
+        self.prices.iter().any(|(key, _)| key.as_str() == "input")
     }
 
     /// The paths of the fields that the definition sets. A path covers everything under it, unless
@@ -123,12 +141,21 @@ impl Definition {
         let (mut pinned, wanted) = (self.clone(), Self::from(spec));
         // A new field can change others: the default of `usage_days`, or the lanes under a prefix.
         for _ in 0..PINNING_ROUNDS_MAX {
-            let full = pinned.over(inherited);
+            pinned.forget_removals(inherited);
+            let full = pinned.inheriting(inherited);
             if full.resolve().as_ref() == Ok(spec) {
                 return pinned;
             }
-            pinned = wanted.changes_from(&Self::from(&full.approximate())).over(&pinned);
-            pinned.forget_removals(inherited);
+            let present = Self::from(&full.approximate());
+            let mut changes = wanted.changes_from(&present);
+            // A missing lane starts empty, so that it follows shorter prefixes wherever it can.
+            for (key, lane) in &mut changes.lanes.entries {
+                if let Some(lane) = lane.as_deref_mut().filter(|_| present.lanes.get(key).is_none())
+                {
+                    *lane = LaneFields::default();
+                }
+            }
+            pinned = changes.over(&pinned);
         }
         wanted
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::layer::Layer;
-use super::{Amounts, Definition, Entries, LaneFields, Paths, QueueFields};
+use super::{Amounts, Definition, Entries, LaneFields, Paths, QueueFields, is_cache_price};
 use crate::model::edit::Added;
 use crate::model::patch::{FeedbackPatch, LanePatch, LeasePatch, LimitPatch, Patch, ResourcePatch};
 use crate::model::spec::{Algorithm, InvalidResource, LimitDraft, ResourceSpec};
@@ -46,6 +46,15 @@ impl Definition {
             }
         }
         let mut patched = change.over(&own);
+        if change.sets_input_price() {
+            // The prices of cached tokens stop following the template, and keep their values.
+            let prices = own.inheriting(inherited).prices.entries;
+            for (key, price) in prices.into_iter().filter(|(key, _)| is_cache_price(key.as_str())) {
+                if !patched.prices.is_complete {
+                    patched.prices.entries.entry(key).or_insert(price);
+                }
+            }
+        }
         patched.budgets.add(&added.budgets, &inherited.budgets);
         patched.shadow_budgets.add(&added.shadow_budgets, &inherited.shadow_budgets);
         patched.forget_removals(inherited);

@@ -71,10 +71,7 @@ impl Definition {
 
     /// The settings of a lane or prefix, over those of each shorter prefix.
     fn lane(&self, key: &LaneKey) -> LaneSpec {
-        let covers = |outer: &LaneKey| {
-            outer == key || outer.prefix().is_some_and(|it| key.as_str().starts_with(it))
-        };
-        let mut layers: Vec<_> = self.lanes.iter().filter(|(outer, _)| covers(outer)).collect();
+        let mut layers: Vec<_> = self.lanes.iter().filter(|(outer, _)| outer.covers(key)).collect();
         layers.sort_by_key(|(outer, _)| (*outer == key, outer.as_str().len()));
         let lane = layers.iter().fold(LaneFields::default(), |below, (_, it)| it.over(&below));
         let (mut max, reserve) = (numbers(&lane.max), numbers(&lane.reserve));

@@ -5,13 +5,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::caps;
-use crate::collections::hash::stored_of;
 use crate::collections::prefixes::under;
 use crate::limit::Counter;
 use crate::model::calendar::Calendar;
 use crate::model::command::{Acquire, Command, PutClaimed};
 use crate::model::copies::{BudgetView, ChargeBudgets, LimitView};
 use crate::model::edit::Edit;
+use crate::model::hash::stored_of;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::name::{BudgetEntry, LaneName, Placement, ResourceName};
 use crate::model::numbers::Metadata;

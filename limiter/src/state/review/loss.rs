@@ -4,7 +4,7 @@
 //! exceeds its new burst and quota. A lane loses what it has used of a ceiling that disappears.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::limit::{Debt, Limit};
 use crate::model::edit::{Change, Edit, Loss, Lost};
@@ -12,19 +12,21 @@ use crate::model::lane::settings;
 use crate::model::level::Level;
 use crate::model::name::{LaneKey, LimitName};
 use crate::model::outcome::Refusal;
-use crate::model::patch::Patch;
+use crate::model::patch::{LanePatch, Patch};
 use crate::model::spec::{LimitSpec, ResourceSpec, Rule};
 use crate::state::State;
 use crate::state::resource::ResourceRecord;
+
+type LanesPatch = Patch<BTreeMap<LaneKey, Option<LanePatch>>>;
 
 /// The usage that an edit may discard.
 #[derive(Debug, Clone)]
 pub(super) enum Discards {
     All,
-    /// That of the limits that it removes by name, and that of ceilings if it patches the lanes.
+    /// That of the limits and the ceilings that it removes by name.
     Named {
         limits: Vec<LimitName>,
-        ceilings: bool,
+        lanes: LanesPatch,
     },
 }
 
@@ -41,9 +43,11 @@ impl Discards {
         if edit.discard_usage {
             return Self::All;
         }
-        let ceilings =
-            matches!(&edit.change, Change::Patch { patch, .. } if patch.lanes != Patch::Keep);
-        Self::Named { limits: edit.change.removed_limits(), ceilings }
+        let lanes = match &edit.change {
+            Change::Patch { patch, .. } => patch.lanes.clone(),
+            Change::Put { .. } | Change::Delete { .. } => Patch::Keep,
+        };
+        Self::Named { limits: edit.change.removed_limits(), lanes }
     }
 
     /// Returns true if a change between two specs can lose usage that the edit may not discard.
@@ -57,10 +61,9 @@ impl Discards {
         after: &'a ResourceSpec,
         level: Level,
     ) -> Vec<Risk<'a>> {
-        let Self::Named { limits, ceilings } = self else { return Vec::new() };
+        let Self::Named { limits, lanes } = self else { return Vec::new() };
         let renamed = before.renamed_at(after, level);
-        let keys: BTreeSet<_> =
-            before.lanes.keys().chain(after.lanes.keys()).filter(|_| !ceilings).collect();
+        let keys: BTreeSet<_> = before.lanes.keys().chain(after.lanes.keys()).collect();
         let has_ceiling = |spec: &ResourceSpec, key: &LaneKey, limit| {
             settings(&spec.lanes, key.as_str()).max.contains_key::<LimitName>(limit)
         };
@@ -81,13 +84,26 @@ impl Discards {
                 lanes: None,
                 kept,
             }));
-            let freed = keys
-                .iter()
-                .filter(|key| has_ceiling(before, key, limit) && !has_ceiling(after, key, heir));
+            let freed = keys.iter().filter(|key| {
+                has_ceiling(before, key, limit)
+                    && !has_ceiling(after, key, heir)
+                    && !removes(lanes, key, limit)
+            });
             risks.extend(freed.map(|key| Risk { limit, lanes: Some(key), kept: 0 }));
         }
         risks
     }
+}
+
+/// Returns true if a patch has a `null` for the ceiling of a lane, or for that of a prefix above it.
+fn removes(patch: &LanesPatch, lane: &LaneKey, limit: &LimitName) -> bool {
+    let Patch::Set(lanes) = patch else { return *patch == Patch::Reset };
+    let mut changes = lanes.iter().filter(|(key, _)| key.covers(lane)).map(|(_, change)| change);
+    changes.any(|change| match change.as_ref().map(|change| &change.max) {
+        None | Some(Patch::Reset) => true,
+        Some(Patch::Set(ceilings)) => ceilings.get(limit) == Some(&None),
+        Some(Patch::Keep) => false,
+    })
 }
 
 /// The most usage that a limit takes over at a change. See `Counter::cap_backlog`.

@@ -17,10 +17,10 @@ mod templates;
 use std::sync::Arc;
 
 use crate::caps;
-use crate::collections::hash::stored_of;
 use crate::model::condition::Condition;
 use crate::model::definition::{Definition, Entries};
 use crate::model::edit::{Change, Edit, Omitted};
+use crate::model::hash::stored_of;
 use crate::model::name::{NamePattern, ResourceName};
 use crate::model::numbers::Bounds;
 use crate::model::outcome::{Refusal, ResourceView};
@@ -173,10 +173,8 @@ impl State {
                 return Err(invalid("limits", format!("must have {} limits", Bounds::LIMITS)));
             }
             Change::Put { definition, omitted: Omitted::Kept, .. } => definition.put_over(&before),
-            Change::Put { definition, omitted: Omitted::Read { spec, is_edited }, .. }
-                if *is_edited || !has_parent =>
-            {
-                definition.pinned_to(spec, &inherited)
+            Change::Put { definition, omitted: Omitted::Read { spec, seen }, .. } => {
+                definition.put_back(spec, seen, has_parent.then_some(&*inherited))
             }
             Change::Put { definition, .. } => definition.clone(),
             Change::Patch { follow, .. } if !follow.is_empty() && !has_parent => {
@@ -196,11 +194,7 @@ impl State {
         if let Some(record) = found.filter(|_| matches!(edit.change, Change::Patch { .. })) {
             own.definition.check_pace(&record.spec, &spec).map_err(Refusal::InvalidResource)?;
         }
-        let old_plan = found.and_then(|record| record.own()?.plan.as_ref());
-        if let Some(plan) = own.plan.as_ref().filter(|plan| Some(*plan) != old_plan) {
-            let before = found.or(above).map(|record| &*record.spec);
-            self.check_joining(edit, plan, &own.definition, (before, &spec))?;
-        }
+        self.check_joining(edit, &own, found, above, &spec)?;
         Ok((own, spec))
     }
 
@@ -282,12 +276,4 @@ fn resolve(own: &Own, inherited: &Definition) -> Result<ResourceSpec, InvalidRes
 
 fn invalid(field: &str, allowed: impl Into<String>) -> Refusal {
     Refusal::InvalidResource(InvalidResource::new(field, allowed))
-}
-
-impl ResourceSpec {
-    /// A hash of all settings, which is the same on every node.
-    #[must_use]
-    pub fn checksum(&self) -> u64 {
-        stored_of(self).hash
-    }
 }

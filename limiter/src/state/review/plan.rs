@@ -1,17 +1,22 @@
 //! Checks that joining a plan does what it says, and takes away no cap or price.
 
 use super::invalid;
-use crate::model::definition::Definition;
 use crate::model::edit::{Change, Edit, Omitted};
-use crate::model::name::ResourceName;
+use crate::model::name::{LimitName, ResourceName};
 use crate::model::outcome::Refusal;
 use crate::model::price::SPEND;
-use crate::model::spec::ResourceSpec;
+use crate::model::spec::{LimitSpec, ResourceSpec};
 use crate::state::State;
 use crate::state::resource::ResourceRecord;
+use crate::state::templates::Own;
 
 fn unsuitable(plan: &ResourceName, why: &str) -> Refusal {
     invalid("plan", format!("is {}, which {why}", plan.template_name()))
+}
+
+/// The limits on spend.
+fn caps(spec: &ResourceSpec) -> impl Iterator<Item = (&LimitName, &LimitSpec)> {
+    spec.limits.iter().filter(|(_, it)| it.counts_spend())
 }
 
 impl State {
@@ -45,31 +50,46 @@ impl State {
         Ok(())
     }
 
-    /// Checks the limits of a name that gets another plan. `own` and `after` are the result of the edit.
+    /// Checks the limits of a name whose edit names a plan. `own` and `after` are the result of the edit.
     pub(super) fn check_joining(
         &self,
         edit: &Edit,
-        plan: &ResourceName,
-        own: &Definition,
-        (before, after): (Option<&ResourceSpec>, &ResourceSpec),
+        own: &Own,
+        found: Option<&ResourceRecord>,
+        above: Option<&ResourceRecord>,
+        after: &ResourceSpec,
     ) -> Result<(), Refusal> {
-        // Such a put spells out the limits that it wants.
-        if let Change::Put { definition, omitted, .. } = &edit.change
-            && (definition.limits.is_complete() || matches!(omitted, Omitted::Read { .. }))
-        {
-            return Ok(());
-        }
-        if own.limits.is_complete() && self.full_definition(plan).limits != Default::default() {
-            let why = "would have no effect on the limits, because this name sets them all itself. \
-                Add \"follow\": [\"limits\"] to a patch, or --follow limits on the command line";
-            return Err(unsuitable(plan, why));
+        let Some(plan) = edit.change.plan() else { return Ok(()) };
+        let is_new = found.and_then(|record| record.own()?.plan.as_ref()) != Some(plan);
+        match &edit.change {
+            // The result of a read shows the limits that it has.
+            Change::Put { omitted: Omitted::Read { .. }, .. } => return Ok(()),
+            Change::Put { definition, .. } if definition.limits.is_complete() => {
+                let mut caps = self.template_named(plan).into_iter().flat_map(|it| caps(&it.spec));
+                let is_kept = |cap| after.limits.values().any(|limit| limit.counts_like(cap));
+                if let Some((name, _)) = caps.find(|(_, cap)| !is_kept(cap)) {
+                    let why = format!(
+                        "has the cap {name}, but these limits would replace it. Give them such a cap, \
+                         or omit them and add single limits with `set` or a patch"
+                    );
+                    return Err(unsuitable(plan, &why));
+                }
+            }
+            _ if is_new
+                && own.definition.limits.is_complete()
+                && self.full_definition(plan).limits != Default::default() =>
+            {
+                let why = "would have no effect on the limits, because this name sets them all itself. \
+                    Add \"follow\": [\"limits\"] to a patch, or --follow limits on the command line";
+                return Err(unsuitable(plan, why));
+            }
+            Change::Put { .. } | Change::Patch { .. } | Change::Delete { .. } => {}
         }
 
         let removed = edit.change.removed_limits();
-        let mut caps = before.into_iter().flat_map(|spec| &spec.limits).filter(|(name, limit)| {
-            limit.cost.dimension().is_some_and(|it| it.as_str() == SPEND) && !removed.contains(name)
-        });
-        match caps.next().filter(|_| !after.counts(SPEND)) {
+        let mut before = found.or(above).into_iter().flat_map(|record| caps(&record.spec));
+        let lifted = before.find(|(name, _)| !removed.contains(name));
+        match lifted.filter(|_| is_new && !after.counts(SPEND)) {
             Some((name, _)) => Err(unsuitable(
                 plan,
                 &format!(

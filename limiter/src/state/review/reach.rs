@@ -298,7 +298,8 @@ impl Reach {
 fn conflict(record: &ResourceRecord, bad: &InvalidResource) -> Refusal {
     let kind = if record.name.is_template() { "template" } else { "resource" };
     let name = record.name.template_name();
-    Refusal::TemplateConflict(format!(
+    let why = format!(
         "the {kind} {name} follows this template, and would become invalid: {bad}. Change {name} first"
-    ))
+    );
+    Refusal::FollowerConflict { follower: record.name.clone(), why }
 }

@@ -25,7 +25,7 @@ use std::mem;
 
 use serde::Serialize;
 
-use crate::collections::hash::{Stored, stored_of};
+use crate::model::hash::{Stored, stored_of};
 
 /// A record with its hash and change-tracking state.
 #[derive(Debug)]

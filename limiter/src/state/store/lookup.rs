@@ -3,9 +3,9 @@
 //! A retry must have the same body as the first attempt. The body of a request is the hash of its
 //! stored form, which is stable across versions (see `model/stored.rs`).
 
-use crate::collections::hash::hash_of;
 use crate::model::api_key::ApiKey;
 use crate::model::command::{ChangeKey, KeyChange};
+use crate::model::hash::hash_of;
 use crate::model::ids::ResourceId;
 use crate::model::name::{RequestId, ResourceName};
 use crate::state::State;

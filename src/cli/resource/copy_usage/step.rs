@@ -7,7 +7,7 @@ use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::usage::{Usage, UsageUpdate};
 use ratequeue_api::{ErrorCode, Pause, Resource, ResourcePatch, ResourceView};
 use ratequeue_limiter::caps::LOAD_MAX;
-use ratequeue_limiter::{Definition, ResourceName, SPEND};
+use ratequeue_limiter::{Definition, ResourceName, ResourceSpec};
 
 use crate::cli::failed;
 use crate::cli::output::warn;
@@ -31,22 +31,25 @@ pub struct Pair {
     has_settings: bool,
     /// Its concurrency limits, whose usage belongs to its leases.
     slots: Vec<String>,
-    /// Its limits on spend, which count in full, also beyond their quota.
-    caps: Vec<String>,
+    /// Its definition, unless that has settings that this version does not know.
+    spec: Option<ResourceSpec>,
 }
 
 impl Pair {
     pub fn new(old: &str, new: String, listed: &ResourceView) -> Self {
         let slots = listed.limits.iter().filter(|(_, limit)| limit.kind == "concurrency");
-        let caps = listed.limits.iter().filter(|(_, limit)| limit.cost.as_deref() == Some(SPEND));
         Self {
             old: old.to_owned(),
             new,
             has_settings: listed.template.is_none() || listed.paused.is_some(),
             slots: slots.map(|(name, _)| name.clone()).collect(),
-            caps: caps.map(|(name, _)| name.clone()).collect(),
+            spec: spec_of(listed),
         }
     }
+}
+
+fn spec_of(view: &ResourceView) -> Option<ResourceSpec> {
+    validate::spec(&config_of(view)?)
 }
 
 /// The units that a limit of the new name counts, and the most that can be set.
@@ -151,8 +154,7 @@ impl Step<'_> {
             }
             inherited => inherited.map_err(failed)?,
         };
-        let inherited =
-            config_of(&inherited).as_ref().and_then(validate::spec).ok_or_else(unknown)?;
+        let inherited = spec_of(&inherited).ok_or_else(unknown)?;
 
         let mut config = config_of(old).ok_or_else(unknown)?;
         config.own.iter_mut().for_each(|own| own.retain(|path| path != "regional_copies"));
@@ -193,8 +195,20 @@ impl Step<'_> {
         if old.limits.is_empty() {
             return Ok(());
         }
-        let gauges = self.gauges().await?;
-        self.check_limits(&old, &gauges)?;
+        let mut gauges = self.gauges().await?;
+        let limits = self.pair.spec.iter().flat_map(|spec| &spec.limits);
+        let caps = limits.filter(|(_, it)| it.counts_spend());
+        let renamed = self.renamed(&old, &gauges).await?;
+        self.check_limits(&old, |name| renamed.contains_key(name) || gauges.contains_key(name))?;
+        // Spend counts in full, also beyond its quota.
+        for name in caps.map(|(name, _)| name.to_string()) {
+            let name = renamed.get(&name).unwrap_or(&name).clone();
+            gauges.entry(name).and_modify(|gauge| gauge.most = LOAD_MAX);
+        }
+        let new_name = |name: String| renamed.get(&name).cloned().unwrap_or(name);
+        old.limits = old.limits.into_iter().map(|(name, it)| (new_name(name), it)).collect();
+        old.resets_in_ms =
+            old.resets_in_ms.into_iter().map(|(name, it)| (new_name(name), it)).collect();
 
         let (raised, changes): (Vec<_>, Vec<_>) = raises(&old, &gauges).unzip();
         self.changes.extend(changes);
@@ -210,12 +224,50 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Fails if the new name lacks every limit that has usage, and warns if it lacks some.
-    fn check_limits(&self, old: &Usage, new: &BTreeMap<String, Gauge>) -> Result<(), Failed> {
+    /// Maps each lasting limit whose name the new resource lacks to the one that counts the same there.
+    async fn renamed(
+        &self,
+        old: &Usage,
+        gauges: &BTreeMap<String, Gauge>,
+    ) -> Result<BTreeMap<String, String>, Failed> {
+        let is_missing = old.limits.keys().any(|name| !gauges.contains_key(name));
+        let Some(before) = self.pair.spec.as_ref().filter(|_| is_missing) else {
+            return Ok(BTreeMap::new());
+        };
+        // An instance that does not exist yet cannot be read.
+        let options = EditFlags { dry_run: true, discard_usage: true }.options();
+        let after = match &self.planned {
+            Some(planned) => spec_of(planned),
+            None => {
+                let (name, nothing) = (&self.pair.new, ResourcePatch::default());
+                spec_of(
+                    &self
+                        .client
+                        .patch_resource_with(name, &nothing, options)
+                        .await
+                        .map_err(failed)?,
+                )
+            }
+        };
+        let renamed = after.iter().flat_map(|after| before.renamed_in(after));
+        let renamed = renamed.map(|(new, old)| (old.to_string(), new.to_string()));
+        Ok(renamed
+            .filter(|(from, to)| !gauges.contains_key(from) && !old.limits.contains_key(to))
+            .collect())
+    }
+
+    /// Fails if the new name lacks a limit for lasting usage, or for all usage. Warns if it lacks another.
+    fn check_limits(&self, old: &Usage, has_limit: impl Fn(&str) -> bool) -> Result<(), Failed> {
         let names = old.limits.keys().map(String::as_str);
-        let missing: Vec<_> = names.filter(|name| !new.contains_key(*name)).collect();
-        if missing.len() == old.limits.len() {
-            let text = format!("{} has no limit named {}", self.pair.new, missing.join(" or "));
+        let missing: Vec<_> = names.filter(|name| !has_limit(name)).collect();
+        let mut lasting = self.pair.spec.iter().flat_map(ResourceSpec::lasting_limits);
+        if missing.len() == old.limits.len()
+            || lasting.any(|(name, _)| missing.contains(&name.as_str()))
+        {
+            let (name, missing) = (&self.pair.new, missing.join(" or "));
+            let text = format!(
+                "{name} has no limit named {missing}, and none of the same cost and period"
+            );
             return Err(Failed::new(Exit::Refused, text));
         }
         for name in missing {
@@ -228,10 +280,7 @@ impl Step<'_> {
     async fn gauges(&self) -> Result<BTreeMap<String, Gauge>, Failed> {
         let current = self.new_usage().await?.limits;
         let used = |name: &String| current.get(name).map_or(0, |limit| limit.used);
-        let gauge = |name: &String, capacity| {
-            let most = if self.pair.caps.contains(name) { LOAD_MAX } else { capacity };
-            (name.clone(), Gauge { used: used(name), most })
-        };
+        let gauge = |name: &String, most| (name.clone(), Gauge { used: used(name), most });
         Ok(match &self.planned {
             Some(ResourceView { limits, .. }) => limits
                 .iter()

@@ -1,0 +1,90 @@
+//! Puts back a definition that was read, and perhaps edited.
+//!
+//! A read shows inherited values too. Those that someone has edited must take effect, and the others
+//! must go on following a template that may have changed since. A [`Fingerprint`] tells them apart.
+
+use super::layer::{Layer, child};
+use super::{Definition, Paths, is_cache_price};
+use crate::model::hash::hash_of;
+use crate::model::spec::ResourceSpec;
+
+/// For each part of a spec: a hash of its path, and then one of its value, of [`HASH_BITS`] each.
+pub type Fingerprint = Vec<u64>;
+
+const HASH_BITS: u32 = 24;
+/// One part, because none of these is a cap or a price.
+const SETTINGS: [&str; 4] = ["queue", "lease", "feedback", "grants"];
+
+fn short(hash: u64) -> u64 {
+    hash >> (u64::BITS - HASH_BITS)
+}
+
+fn print((path, value): &(String, u64)) -> u64 {
+    (short(hash_of(path)) << HASH_BITS) | short(*value)
+}
+
+impl ResourceSpec {
+    /// Summarizes the parts of the spec, in the same way on every node.
+    #[must_use]
+    pub fn fingerprint(&self) -> Fingerprint {
+        self.parts().iter().map(print).collect()
+    }
+
+    /// The path and the hash of each limit, price and lane, and of the other fields.
+    fn parts(&self) -> Vec<(String, u64)> {
+        let Self { queue, lease, feedback, grants, fail_fast, uncapped_waits, .. } = self;
+        let fields = [
+            (SETTINGS[0], hash_of(&(queue, lease, feedback, grants, fail_fast, uncapped_waits))),
+            ("budgets", hash_of(&self.budgets)),
+            ("shadow_budgets", hash_of(&self.shadow_budgets)),
+            ("usage_days", hash_of(&self.usage_days)),
+            ("regional_copies", hash_of(&self.regional_copies)),
+        ];
+        let limits = self.limits.iter().map(|(key, it)| (child("limits", key), hash_of(it)));
+        let prices = self.prices.iter().map(|(key, it)| (child("prices", key), hash_of(it)));
+        let lanes = self.lanes.iter().map(|(key, it)| (child("lanes", key), hash_of(it)));
+        let fields = fields.into_iter().map(|(path, hash)| (path.to_owned(), hash));
+        fields.chain(limits).chain(prices).chain(lanes).collect()
+    }
+}
+
+impl Definition {
+    /// Adds the parts of `spec` that differ from the read with the fingerprint `seen`. Without that, or
+    /// with nothing to inherit from, the result has all of `spec`.
+    #[must_use]
+    pub fn put_back(&self, spec: &ResourceSpec, seen: &[u64], inherited: Option<&Self>) -> Self {
+        let parts = spec.parts();
+        if inherited.is_some() && parts.iter().map(print).eq(seen.iter().copied()) {
+            return self.clone();
+        }
+        let same = parts.iter().filter(|part| seen.contains(&print(part)));
+        let mut untouched: Paths = same.map(|(path, _)| path.clone()).collect();
+        match inherited {
+            Some(inherited) if !seen.is_empty() => {
+                // What the template has gained since the read is missing, but nobody has removed it.
+                let is_gained = |path: &String| {
+                    parts.iter().all(|(other, _)| other != path)
+                        && seen.iter().all(|it| it >> HASH_BITS != short(hash_of(path)))
+                };
+                let paths = inherited.approximate().parts().into_iter().map(|(path, _)| path);
+                untouched.extend(paths.filter(is_gained));
+            }
+            // Only this default depends on other fields: it changes with the first price.
+            Some(_) | None => untouched.retain(|path| path == "usage_days" && spec.usage_days == 0),
+        }
+        if untouched.contains(SETTINGS[0]) {
+            untouched.extend(SETTINGS.map(str::to_owned));
+        }
+        if !untouched.contains("prices.input") {
+            untouched.retain(|path| !path.strip_prefix("prices.").is_some_and(is_cache_price));
+        }
+
+        let nothing = Self::default();
+        let inherited = inherited.unwrap_or(&nothing);
+        let mut edits = self.pinned_to(spec, inherited);
+        edits.reopen("", &untouched, inherited);
+        let mut own = edits.over(self);
+        own.forget_removals(inherited);
+        own
+    }
+}
