@@ -1,7 +1,6 @@
 //! Request bodies that create and change a resource.
 //!
-//! A field that is not set is not sent, so an older server accepts any body that uses only the
-//! settings it knows.
+//! A field that is not set is not sent, so that it keeps its value or follows a template.
 
 use std::collections::{BTreeMap, BTreeSet};
 

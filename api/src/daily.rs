@@ -31,7 +31,7 @@ pub struct DailyUsage {
     /// Leases that reported no usage, or only an estimate.
     pub estimated: u64,
     /// The part of `spend` that those leases make up. Absent without `spend`, and if it is unknown
-    /// because the row has spend from before version 0.4.0.
+    /// because the row has spend from before feature level 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub estimated_spend: Option<u64>,
 }
@@ -67,9 +67,8 @@ pub struct UsageFilter {
     /// The last UTC day, inclusive.
     pub to: Option<String>,
     /// `day`, `month`, or `auto` for whole months plus the daily rows that they do not include.
-    /// Needs version 0.4.0.
     pub period: Option<String>,
-    /// The only region to list, or `global`. Needs version 0.6.0.
+    /// The only region to list, or `global`.
     pub placement: Option<String>,
 }
 

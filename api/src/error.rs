@@ -1,5 +1,7 @@
 //! Error codes, and the problem body that carries them (RFC 9457).
 
+use std::collections::BTreeMap;
+
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
@@ -166,6 +168,19 @@ pub struct Problem {
     pub lease: Option<String>,
     /// A 429 in a batch: the `RateLimit` header that the item would have had alone.
     pub ratelimit: Option<String>,
+    /// The field at fault, where it is known: `load` if the limits or prices need other dimensions,
+    /// `billed` or `observed` in a report, or the path of a field in a definition.
+    pub field: Option<String>,
+    /// With `load-exceeds-capacity`: the limit that can never grant the load.
+    pub limit: Option<String>,
+    /// With `load-exceeds-capacity`: the cost of the load under that limit.
+    pub cost: Option<u64>,
+    /// With `load-exceeds-capacity`: the largest cost that the limit can grant.
+    pub capacity: Option<u64>,
+    /// With `placement-mismatch`: the placement of each resource of the pool that is known to exist.
+    pub placements: Option<BTreeMap<String, String>>,
+    /// The first resource or template that a change would make invalid, or whose usage it would discard.
+    pub affected: Option<String>,
 }
 
 impl Problem {
@@ -196,6 +211,12 @@ impl Problem {
             budget: None,
             lease: None,
             ratelimit: None,
+            field: None,
+            limit: None,
+            cost: None,
+            capacity: None,
+            placements: None,
+            affected: None,
         }
     }
 
@@ -230,6 +251,12 @@ impl Serialize for Problem {
             budget,
             lease,
             ratelimit,
+            field,
+            limit,
+            cost,
+            capacity,
+            placements,
+            affected,
         } = self;
         let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("type", kind)?;
@@ -245,6 +272,7 @@ impl Serialize for Problem {
             )*};
         }
         optional!(resource, request_id, violated, retry_after_ms, state, budget, lease, ratelimit);
+        optional!(field, limit, cost, capacity, placements, affected);
         map.end()
     }
 }

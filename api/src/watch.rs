@@ -98,7 +98,7 @@ pub struct LimitStats {
     /// `used` divided by `capacity`. Above 1 while the limit is in debt.
     pub utilization: f64,
     /// Units used in the last window, or held. Unlike `used`, it includes what has drained from a
-    /// token bucket, as far as this node has seen it. Absent before version 0.3.
+    /// token bucket, as far as this node has seen it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_used: Option<u64>,
     /// `quota_used` divided by the pace, or else by the quota.
@@ -134,12 +134,10 @@ pub struct LimitStats {
 }
 
 impl LimitStats {
-    /// Returns the units used in the last window, and the pace or else the quota. From a server
-    /// before version 0.3, it returns `used` and `capacity`.
+    /// Returns the units used in the last window, and the pace or else the quota.
     #[must_use]
     pub fn quota_use(&self) -> (u64, u64) {
-        let quota = self.pace.unwrap_or(self.quota);
-        self.quota_used.map_or((self.used, self.capacity), |used| (used, quota))
+        (self.quota_used.unwrap_or(self.used), self.pace.unwrap_or(self.quota))
     }
 }
 

@@ -111,8 +111,10 @@ async fn admit_estimate(
             return Err(rejection);
         }
         // The instance of a template does not exist before its first grant.
-        if !resource.reread(&proxy.client).await {
-            resource.estimates.lock().note_rejection(&rejection.message, estimate, Instant::now());
+        if !resource.reread(&proxy.client).await
+            && let Some(excess) = rejection.excess
+        {
+            resource.estimates.lock().note_rejection(excess, estimate, Instant::now());
         }
         let capped = resource.estimate(request);
         if capped.input >= estimate.input && capped.output >= estimate.output {

@@ -19,7 +19,7 @@ use crate::metrics::Counted;
 use crate::options::Options;
 use crate::provider::attempt::Attempt;
 use crate::provider::request::{self, Endpoint, decoded_path};
-use crate::provider::{Provider, bedrock, header, is_read, needs_dimensions};
+use crate::provider::{Provider, bedrock, header, is_read};
 use crate::rejection::Rejection;
 use crate::resources::{MODEL, fill};
 use crate::state::Proxy;
@@ -118,7 +118,7 @@ async fn forward(
         let admission = async {
             loop {
                 match admit(proxy, &resource, &request, &options).await {
-                    Err(error) if request.has_unit_load && needs_dimensions(&error.message) => {
+                    Err(error) if request.has_unit_load && error.needs_dimensions => {
                         if is_read(head.method.as_str()) {
                             request.has_unit_load = false;
                         } else {

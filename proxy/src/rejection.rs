@@ -20,6 +20,10 @@ pub struct Rejection {
     pub retry_after_ms: Option<u64>,
     /// The budget at fault. `code` then says nothing about the resource.
     pub budget: Option<String>,
+    /// The cost of a load that is too large, and the capacity of its limit.
+    pub excess: Option<(u64, u64)>,
+    /// True if the limits or prices need other dimensions than the load has.
+    pub needs_dimensions: bool,
     /// The value of `x-should-retry`, which the OpenAI and Anthropic SDKs obey.
     pub should_retry: bool,
 }
@@ -32,6 +36,8 @@ impl Rejection {
             message: message.into(),
             retry_after_ms: None,
             budget: None,
+            excess: None,
+            needs_dimensions: false,
             should_retry: false,
         }
     }
@@ -114,7 +120,13 @@ impl From<ClientError> for Rejection {
         let code = problem.code.as_str();
         let resource = problem.resource.map(|name| format!("{name}: ")).unwrap_or_default();
         let rejection = Self::new(status, code, format!("{resource}{}", problem.detail));
-        Self { retry_after_ms: problem.retry_after_ms, budget, ..rejection }
+        Self {
+            retry_after_ms: problem.retry_after_ms,
+            budget,
+            excess: problem.cost.zip(problem.capacity),
+            needs_dimensions: problem.field.as_deref() == Some("load"),
+            ..rejection
+        }
     }
 }
 

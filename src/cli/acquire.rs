@@ -13,10 +13,10 @@ use tokio::process::{Child, Command};
 
 use super::completions::resource_names;
 use super::exec::{self, FailurePipe};
-use super::messages::{failed_fast, failed_or_unsupported};
+use super::messages::failed_fast;
 use super::names::lane_id;
 use super::output::warn;
-use super::{DEFAULT_LANE, Server, duration, failed, resource_name};
+use super::{Server, duration, failed, resource_name};
 use crate::exit::{self, Exit, Failed};
 use crate::server::signals::{Ending, Signals};
 use crate::service::warnings::TTL_CAPPED;
@@ -173,8 +173,7 @@ impl Acquire {
         options.wait_ms = duration::ms(self.wait);
         options.priority = self.priority;
         options.ttl_ms = self.ttl.map(duration::ms);
-        // Older servers reject the field.
-        options.lane = self.lane.clone().filter(|lane| lane != DEFAULT_LANE);
+        options.lane.clone_from(&self.lane);
         for (key, value) in &self.metadata {
             if options.metadata.insert(key.clone(), value.clone()).is_some() {
                 return Err(Failed::new(Exit::Usage, format!("--metadata {key:?} is given twice")));
@@ -211,10 +210,8 @@ impl Acquire {
         if !matches!(outcome, Ok(WaitResult::Held(_))) {
             give_up(&mut acquisition).await;
         }
-        let is_pool = self.resources.len() > 1;
         outcome.map_err(|error| match failed_fast(&error).filter(|_| !self.wait.is_zero()) {
             Some(early) => early,
-            None if is_pool => failed_or_unsupported(error, "pools"),
             None => failed(error),
         })
     }

@@ -68,11 +68,7 @@ impl Completions {
 pub fn resource_names() -> ArgValueCompleter {
     names(async |client, typed| {
         let prefix = Some(typed).filter(|typed| !typed.is_empty());
-        let page = match client.resources_matching(prefix, None, NAMES_MAX, None).await {
-            // Older servers have no filter.
-            Err(ClientError::Problem(_)) => client.resources(NAMES_MAX, None).await,
-            page => page,
-        };
+        let page = client.resources_matching(prefix, None, NAMES_MAX, None).await;
         Ok(page?.items.into_iter().map(|view: ResourceView| view.name).collect())
     })
 }

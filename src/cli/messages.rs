@@ -28,14 +28,6 @@ pub fn failed(error: ClientError) -> Failed {
     Failed::new(exit, text)
 }
 
-/// Like [`failed`], for a route that servers before version 0.2 lack.
-pub fn failed_or_unsupported(error: ClientError, feature: &str) -> Failed {
-    if error.code() != Some(ErrorCode::NotFound) {
-        return failed(error);
-    }
-    Failed::new(Exit::Refused, format!("this server has no {feature}: it needs version 0.2"))
-}
-
 /// Like [`failed`], for an acquire that was allowed to wait. Returns `None` unless the resource
 /// rejected it early.
 pub fn failed_fast(error: &ClientError) -> Option<Failed> {
@@ -112,7 +104,7 @@ fn advice(problem: &Problem) -> Option<&'static str> {
 
     let code = problem.code;
     if problem.budget.is_some() {
-        let exists = problem.detail.contains("does not have regional_copies");
+        let exists = problem.field.as_deref() == Some("regional_copies");
         (code == ResourceNotFound && !exists).then_some(
             "Create the budget with `ratequeue template create` or `ratequeue resource create`.",
         )

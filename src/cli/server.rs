@@ -9,7 +9,7 @@ use clap::Args;
 use clap::builder::BoolishValueParser;
 use futures::future::OptionFuture;
 use ipnet::IpNet;
-use ratequeue_limiter::{LEVEL_MAX, ResourceName};
+use ratequeue_limiter::{LEVEL_MAX, LEVEL_SERVED_MIN, ResourceName};
 use ratequeue_link::{HostPort, ListenAddress};
 use ratequeue_tls::Subject;
 use tokio::runtime::Handle;
@@ -88,7 +88,7 @@ pub struct NodeArgs {
 #[derive(Debug, Args)]
 struct CommonArgs {
     /// Highest feature level to enable. Keeping the previous release's level allows a rollback
-    #[arg(long, env = "RATEQUEUE_FEATURE_LEVEL_MAX", default_value_t = LEVEL_MAX, value_parser = clap::value_parser!(u32).range(1..=i64::from(LEVEL_MAX)), value_name = "LEVEL")]
+    #[arg(long, env = "RATEQUEUE_FEATURE_LEVEL_MAX", default_value_t = LEVEL_MAX, value_parser = clap::value_parser!(u32).range(i64::from(LEVEL_SERVED_MIN)..=i64::from(LEVEL_MAX)), value_name = "LEVEL")]
     feature_level_max: u32,
     /// Maximum time between checkpoints, 1s to 1h. A shorter interval writes more and restarts
     /// faster

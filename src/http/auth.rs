@@ -278,6 +278,10 @@ pub async fn authorize(
         let is_restoring = matches!(caller, Caller::Bootstrap) && service.awaits_restored_nodes();
         return Err(if is_restoring { ServiceError::from(NotJoined).into() } else { denied });
     }
+    if !service.has_served_level() && !is_for_operators(needs, parts) {
+        // Boxed to keep the common future small.
+        Box::pin(service.await_served_level()).await?;
+    }
     parts.extensions.insert(caller);
     Ok(slot)
 }
@@ -290,6 +294,11 @@ async fn is_open_for_joining(service: &Service, needs: Needs, parts: &Parts) -> 
     matches!(needs, Needs::Bootstrap | Needs::AnyKey)
         && is_cluster_route(parts)
         && matches!(service.authenticate(Credentials::None).await, Ok(Caller::Bootstrap))
+}
+
+/// Returns true for a request that an operator needs in order to finish an upgrade.
+fn is_for_operators(needs: Needs, parts: &Parts) -> bool {
+    matches!(needs, Needs::AnyKey | Needs::Metrics | Needs::Bootstrap) || is_cluster_route(parts)
 }
 
 fn is_cluster_route(parts: &Parts) -> bool {

@@ -9,7 +9,7 @@ use ratequeue_limiter::{
     Blocked, BudgetFault, BudgetRefusal, ClaimView, LeaseState, OutOfBounds, PauseCause, Quotas,
     Refusal, ResourceName, SPEND,
 };
-use ratequeue_raft::{ChangeError, Group, SubmitError};
+use ratequeue_raft::{ChangeError, Group, NodeId, SubmitError};
 
 use super::convert;
 use super::loss;
@@ -24,6 +24,9 @@ use crate::service::{Cause, Denied, ServiceError};
 
 const IS_TEMPLATE: &str = " A template has that name: use /v1/templates or the `ratequeue template` \
     commands for it, or name one of its instances.";
+
+/// The parts of a release that a client may drop in order to end its lease.
+const REPORT_PARTS: [&str; 2] = ["billed", "observed"];
 
 /// The retry delay that a busy node suggests.
 const BUSY_RETRY_MS: u64 = 1_000;
@@ -71,11 +74,44 @@ impl Failure {
     }
 
     pub fn bad_request(detail: impl Into<String>) -> Self {
-        Self::new(ErrorCode::BadRequest, detail)
+        let failure = Self::new(ErrorCode::BadRequest, detail);
+        // Each check of a report, also one in the log, begins its message with the part at fault.
+        let first = failure.problem.detail.split([' ', ':', '.']).next();
+        match REPORT_PARTS.into_iter().find(|part| first == Some(part)) {
+            Some(part) => failure.in_field(part),
+            None => failure,
+        }
     }
 
     pub fn about(mut self, resource: &str) -> Self {
         self.problem.resource = Some(resource.to_owned());
+        self
+    }
+
+    /// Names the field that is at fault.
+    fn in_field(mut self, field: &str) -> Self {
+        self.problem.field = Some(field.to_owned());
+        self
+    }
+
+    /// Adds the fields that describe a refusal to a program.
+    fn describing(mut self, refusal: &Refusal) -> Self {
+        let problem = &mut *self.problem;
+        if let Refusal::LoadExceedsCapacity { limit, cost, capacity } = refusal {
+            (problem.limit, problem.cost) = (Some(limit.to_string()), Some(*cost));
+            problem.capacity = Some(*capacity);
+        } else if let Refusal::UsageLoss(loss) = refusal {
+            problem.affected = Some(loss.resource.to_string());
+        } else if let Refusal::FollowerConflict { follower, .. } = refusal {
+            problem.affected = Some(follower.template_name().to_owned());
+        } else if let Refusal::InvalidResource(bad) = refusal {
+            return self.in_field(&bad.field);
+        } else if let Refusal::DimensionNeeded { .. }
+        | Refusal::Unpriced(_)
+        | Refusal::Uncounted(_) = refusal
+        {
+            return self.in_field("load");
+        }
         self
     }
 
@@ -212,7 +248,7 @@ impl From<Refusal> for Failure {
     #[expect(clippy::too_many_lines, reason = "one arm for each refusal")]
     fn from(refusal: Refusal) -> Self {
         let text = format!("{refusal}.");
-        match &refusal {
+        let failure = match &refusal {
             Refusal::ResourceNotFound => {
                 Self::new(ErrorCode::ResourceNotFound, "No resource has this name.")
             }
@@ -295,9 +331,9 @@ impl From<Refusal> for Failure {
                 Self::new(ErrorCode::QueueFull, text).retry_after(*retry_after_ms)
             }
             Refusal::ClaimConflict(other) => overlap(other),
-            Refusal::TemplateConflict(_) | Refusal::TooManyTemplates => {
-                Self::new(ErrorCode::TemplateConflict, text)
-            }
+            Refusal::TemplateConflict(_)
+            | Refusal::FollowerConflict { .. }
+            | Refusal::TooManyTemplates => Self::new(ErrorCode::TemplateConflict, text),
             Refusal::UsageLoss(loss) => {
                 Self::new(ErrorCode::UsageWouldBeLost, loss::describe(loss))
             }
@@ -316,7 +352,8 @@ impl From<Refusal> for Failure {
     scope `resources` on every name that this entry can produce."
                 ),
             ),
-        }
+        };
+        failure.describing(&refusal)
     }
 }
 
@@ -361,7 +398,7 @@ fn over_budget(BudgetRefusal { budget, fault }: &BudgetRefusal, group: Option<&G
         }
     };
     failure.problem.budget = Some(budget.to_string());
-    failure
+    failure.describing(&fault.refusal())
 }
 
 fn not_found(name: &ResourceName) -> Failure {
@@ -424,7 +461,7 @@ fn caused(cause: Cause, resource: Option<&ResourceName>, group: Option<&Group>) 
             );
             let mut failure = Failure::new(ErrorCode::ResourceNotFound, detail);
             failure.problem.budget = Some(budget.to_string());
-            failure
+            failure.in_field("regional_copies")
         }
         Cause::GrantExpired(lease) => {
             let mut failure = Failure::from(Refusal::LeaseEnded(LeaseState::Expired));
@@ -482,13 +519,11 @@ fn caused(cause: Cause, resource: Option<&ResourceName>, group: Option<&Group>) 
     in {wanted} in 10 s."
             ),
         ),
-        Cause::PlacementMismatch { .. } => {
-            Failure::new(ErrorCode::PlacementMismatch, format!("{cause}."))
-        }
+        Cause::PlacementMismatch(ref members) => mismatch(&cause, members),
         Cause::NoPlacement { wanted, places } => Failure::new(
             ErrorCode::InvalidResource,
             format!("placement is {wanted:?}: must be one of {}.", places.join(", ")),
-        ),
+        ).in_field("placement"),
         Cause::PlacementRequired(places) => Failure::new(
             ErrorCode::InvalidResource,
             format!(
@@ -496,13 +531,10 @@ fn caused(cause: Cause, resource: Option<&ResourceName>, group: Option<&Group>) 
                  one of {}.",
                 places.join(", ")
             ),
-        ),
+        ).in_field("placement"),
         Cause::NoRegion(none) => Failure::bad_request(format!("{none}.")),
         Cause::BadPlacement(bad) => Failure::bad_request(format!("{bad}.")),
-        Cause::EncodedName => Failure::bad_request(
-            "A resource name or lane with a percent-encoded character needs feature level 5, which \
-    is enabled once every node runs version 0.3.0.",
-        ),
+        Cause::UpgradeUnfinished { missing } => unfinished_upgrade(missing),
         Cause::UnexpectedReply => Failure::new(
             ErrorCode::UnknownOutcome,
             "Internal error: unexpected reply. Please report this bug.",
@@ -514,6 +546,34 @@ fn caused(cause: Cause, resource: Option<&ResourceName>, group: Option<&Group>) 
         Cause::InvalidNode { node, why } => Failure::bad_request(format!("Node {node}: {why}.")),
         Cause::NotForThisNode(text) => Failure::bad_request(text),
     }
+}
+
+fn unfinished_upgrade(missing: Option<NodeId>) -> Failure {
+    let step = missing.map_or_else(
+        || "Start every node with this version".to_owned(),
+        |node| {
+            format!(
+                "Node {node} has not connected: start it with this version. If it is lost, run \
+    `ratequeue cluster replace-node` or `ratequeue cluster remove-node`"
+            )
+        },
+    );
+    let detail = format!(
+        "The cluster serves no clients until its upgrade is finished. {step}. The request had no effect."
+    );
+    Failure::new(ErrorCode::FeatureNotEnabled, detail)
+}
+
+fn mismatch(cause: &Cause, members: &[(ResourceName, String)]) -> Failure {
+    let pair = members.first().and_then(|(first, at)| {
+        let (other, other_at) = members.iter().find(|(_, other_at)| other_at != at)?;
+        Some(format!(", but {first} is in {at} and {other} is in {other_at}"))
+    });
+    let detail = format!("{cause}{}.", pair.unwrap_or_default());
+    let mut failure = Failure::new(ErrorCode::PlacementMismatch, detail);
+    let placements = members.iter().map(|(name, at)| (name.to_string(), at.clone()));
+    failure.problem.placements = Some(placements.collect());
+    failure
 }
 
 /// Maps a failed membership change or leadership transfer.

@@ -332,6 +332,7 @@ impl Node {
             node: identity.node,
             incarnation: identity.incarnation,
             feature_level: self.options.level_max,
+            peer_level_min: ratequeue_limiter::LEVEL_SERVED_MIN,
             listen: self.options.peer.clone(),
             tls: self.options.tls.clone(),
         };

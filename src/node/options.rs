@@ -90,7 +90,7 @@ pub struct NodeOptions {
     pub http_certificates: Option<Arc<Certificates>>,
     /// The ports that accept plain text from other machines.
     pub insecure: Vec<Port>,
-    /// The highest feature level to enable, from 1 to [`LEVEL_MAX`].
+    /// The highest feature level to enable, from the previous release's to [`LEVEL_MAX`].
     pub level_max: u32,
     /// The checkpoint policy of both groups.
     pub checkpoint: CheckpointPolicy,

@@ -7,7 +7,7 @@
 //! A relayed API request is sent as the client's original bytes ([`ApiCall`]). If the client
 //! disconnects, the link cancels the request on the other node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use ratequeue_api::cluster::{ChangeAnswer, ChangeRequest, ClusterView, NodeRepor
 use ratequeue_api::event::EventKind;
 use ratequeue_codec::{self as codec, CodecError, schema};
 use ratequeue_limiter::{
-    NamePattern, NameSample, ResourceFilter, ResourceName, ResourceView, RowKind, UsageFilter,
-    UsageGap, UsageKey, UsagePeriod, UsageRow,
+    NamePattern, NameSample, ResourceFilter, ResourceName, ResourceView, UsageFilter, UsageGap,
+    UsageKey, UsagePeriod, UsageRow,
 };
 use ratequeue_raft::TransportError;
 use serde::{Deserialize, Serialize};
@@ -41,29 +41,27 @@ pub enum PeerCall {
     GiveBack(ResourceName),
     /// Checks whether a resource exists in the node's region.
     Exists(ResourceName),
-    /// Lists up to `max` of the region's resources after `after`, filtered by `readable` if
-    /// present.
-    Resources { after: Option<ResourceName>, max: u32, readable: Option<Vec<NamePattern>> },
+    /// Keeps the numbers of the later variants.
+    Unused5,
     /// Returns the events of one of the node's groups.
     Events(EventsCall),
     /// Returns the node's report on itself.
     Report,
-    /// Like `Resources`, with filters. Needs feature level 4.
+    /// Lists the region's resources.
     Matching(ResourceQuery),
-    /// Lists the region's templates. Needs feature level 4.
+    /// Lists the region's templates.
     Templates(PageQuery),
-    /// Lists the region's daily usage. Needs feature level 5.
-    Usage(UsageQuery),
-    /// Lists the region's usage by day or month, with its gaps. Needs feature level 6.
+    /// Keeps the numbers of the later variants.
+    Unused10,
+    /// Lists the region's usage by day or month, with its gaps.
     UsageBy(UsagePeriod, UsageQuery),
-    /// Returns the node's fitness to lead. Needs feature level 7.
+    /// Returns the node's fitness to lead.
     Standing,
-    /// Tells the node that an operator has made it a leader. Needs feature level 7.
+    /// Tells the node that an operator has made it a leader.
     Appoint { global_term: Option<u64> },
-    /// Returns the age of the region's unconfirmed report to the global budgets. Needs feature
-    /// level 7.
+    /// Returns the age of the region's unconfirmed report to the global budgets.
     ReportAge,
-    /// Checks whether the node is to restore its region from a backup. Needs feature level 9.
+    /// Checks whether the node is to restore its region from a backup.
     RestoresRegion,
     /// Returns the state of that restore. Needs feature level 10.
     RestoreStatus,
@@ -123,7 +121,8 @@ pub enum PeerAnswer {
     Events(EventsPage),
     Report(#[serde(with = "as_json")] NodeReport),
     Templates(RegionPage<TemplateView>),
-    Usage(RegionPage<Level5Row>),
+    /// Keeps the numbers of the later variants.
+    Unused11,
     UsageBy(GroupUsage),
     Standing(Standing),
     Appointed,
@@ -148,23 +147,6 @@ pub struct GroupUsage {
     pub gaps: Vec<UsageGap>,
 }
 
-/// A row of daily usage, in the form that nodes exchange at feature level 5.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Level5Row(UsageKey, u64, u64, BTreeMap<String, u64>, Option<u64>, u64);
-
-impl From<UsageRow> for Level5Row {
-    fn from(UsageRow { key, leases, used, dimensions, spend, estimated, .. }: UsageRow) -> Self {
-        Self(key, leases, used, dimensions, spend, estimated)
-    }
-}
-
-impl From<Level5Row> for UsageRow {
-    fn from(Level5Row(key, leases, used, dimensions, spend, estimated): Level5Row) -> Self {
-        let (estimated_spend, kind) = (None, RowKind::Day);
-        Self { key, leases, used, dimensions, spend, estimated, estimated_spend, kind }
-    }
-}
-
 /// A template and its number of instances.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TemplateView {
@@ -178,13 +160,6 @@ pub struct RegionPage<T = ResourceView> {
     pub items: Vec<T>,
     /// More pages follow.
     pub more: bool,
-}
-
-impl<T> RegionPage<T> {
-    /// Converts the items.
-    pub fn convert<U: From<T>>(self) -> RegionPage<U> {
-        RegionPage { items: self.items.into_iter().map(U::from).collect(), more: self.more }
-    }
 }
 
 /// The response to a relayed API request.
@@ -348,7 +323,7 @@ impl PeerAnswer {
             | Self::Exists(_)
             | Self::Resources(_)
             | Self::Templates(_)
-            | Self::Usage(_)
+            | Self::Unused11
             | Self::UsageBy(_)
             | Self::Standing(_)
             | Self::Appointed
@@ -502,11 +477,7 @@ mod tests {
                 "5251010e18000000514d6aef02167b226368616e6765223a22726562616c616e6365227d",
             ),
             (PeerCall::GiveBack(name.clone()), "5251010e03000000109e4803030161"),
-            (PeerCall::Exists(name.clone()), "5251010e0300000079fab877040161"),
-            (
-                PeerCall::Resources { after: Some(name), max: 7, readable: None },
-                "5251010e060000007ef075ef050101610700",
-            ),
+            (PeerCall::Exists(name), "5251010e0300000079fab877040161"),
             (PeerCall::Report, "5251010e01000000150f50a807"),
             (
                 PeerCall::Events(EventsCall {

@@ -9,8 +9,6 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::older_levels::{adapt, older_form};
-
 pub type Decision = Result<Applied, SubmitError>;
 
 /// Collects the commands of a request by group. Each comes with a `T` that receives its decision.
@@ -68,8 +66,7 @@ pub struct Submission {
 }
 
 impl Submission {
-    pub fn new(group: &Group, mut command: Command) -> Self {
-        adapt(&mut command, group);
+    pub fn new(group: &Group, command: Command) -> Self {
         Self { group: group.clone(), command, batched: None }
     }
 
@@ -85,27 +82,14 @@ impl Submission {
         batcher.submit(|sender, decision, _| drop(sender.send(decision)));
     }
 
-    /// Waits for the decision. If the group's feature level is too low for the command, submits
-    /// its older form instead; the flag reports that.
+    /// Waits for the decision.
     #[expect(clippy::manual_async_fn, reason = "an async fn would store the command twice")]
-    pub fn decide(mut self) -> impl Future<Output = (Decision, bool)> {
+    pub fn decide(mut self) -> impl Future<Output = Decision> {
         async move {
-            let decision = match self.batched.take() {
+            match self.batched.take() {
                 Some(receiver) => receiver.await.unwrap_or(Err(SubmitError::UnknownOutcome)),
                 None => self.group.submit_ref(&self.command).await,
-            };
-            if !matches!(decision, Err(SubmitError::FeatureNotEnabled { .. })) {
-                return (decision, false);
             }
-            // Boxed to keep the common future small.
-            Box::pin(self.decide_older(decision)).await
-        }
-    }
-
-    async fn decide_older(self, decision: Decision) -> (Decision, bool) {
-        match older_form(self.command) {
-            Some(older) => (self.group.submit(older).await, true),
-            None => (decision, false),
         }
     }
 }

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use ratequeue_api::cluster::{ReportView, ReportsView};
 use ratequeue_limiter::{
-    BudgetFault, BudgetRefusal, Change, InvalidResource, LEVEL_COPIES, Refusal, ResourceName,
-    ResourceSpec,
+    BudgetFault, BudgetRefusal, Change, InvalidResource, Refusal, ResourceName, ResourceSpec,
 };
 use ratequeue_raft::{Applied, Group, SubmitError};
 
@@ -115,9 +114,6 @@ impl Service {
     /// This node has not joined a cluster.
     pub async fn reports(&self) -> Result<ReportsView, ServiceError> {
         let member = self.node.joined_member()?;
-        if member.global.level() < LEVEL_COPIES {
-            return Ok(ReportsView::default());
-        }
         let age_in =
             |answer| if let PeerAnswer::ReportAge(age) = answer { Some(age) } else { None };
         let mut ages = ask_other_regions(member, &PeerCall::ReportAge, age_in).await;

@@ -8,8 +8,8 @@
 
 use futures::future::OptionFuture;
 use ratequeue_limiter::{
-    LEVEL_BUDGETS, LEVEL_MONTHS, NamePattern, RegionRemoval, RegionRestore, RowKind, RowName,
-    UsageFilter, UsageGap, UsageKey, UsagePeriod, UsageRow, caps,
+    NamePattern, RegionRemoval, RegionRestore, RowKind, RowName, UsageFilter, UsageGap, UsageKey,
+    UsagePeriod, UsageRow, caps,
 };
 use ratequeue_raft::Group;
 
@@ -57,15 +57,9 @@ impl Service {
         let (of_region, of_global) = tokio::join!(region.read_barrier(), of_global);
         of_region?;
 
-        // Below these levels no such row exists, and other nodes may not know the request.
         let others = member.regions.others().into_iter().filter(|name| is_wanted(name)).collect();
-        let mut parts = Vec::new();
-        if global.level() >= LEVEL_MONTHS {
-            let call = PeerCall::UsageBy(period, query.clone());
-            parts = ask_regions(member, others, &call, usage_in).await;
-        } else if global.level() >= LEVEL_BUDGETS && period != UsagePeriod::Month {
-            parts = ask_regions(member, others, &PeerCall::Usage(query.clone()), usage_in).await;
-        }
+        let call = PeerCall::UsageBy(period, query.clone());
+        let mut parts = ask_regions(member, others, &call, usage_in).await;
         let (mut removals, mut restores) = global.read(|state| {
             (state.removals(period, &query.filter), state.restores_in(period, &query.filter))
         });
@@ -103,9 +97,6 @@ impl Service {
 }
 
 fn usage_in(answer: PeerAnswer) -> Option<GroupUsage> {
-    if let PeerAnswer::Usage(page) = answer {
-        return Some(GroupUsage { page: page.convert(), gaps: Vec::new() });
-    }
     if let PeerAnswer::UsageBy(usage) = answer { Some(usage) } else { None }
 }
 

@@ -14,8 +14,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ratequeue_limiter::{
-    Acquire, Call, Command, Detach, Keepalive, LEVEL_CALLERS, LEVEL_ENDINGS, LeaseId, LeaseView,
-    NO_CALL, Phase, Reattach, Recharge, Reply,
+    Acquire, Call, Command, Detach, LeaseId, LeaseView, NO_CALL, Phase, Reattach, Recharge, Reply,
 };
 use ratequeue_raft::{Applied, Group, LeaseRead};
 
@@ -96,7 +95,7 @@ impl DisconnectGuard {
 
     /// Takes responsibility for the lease that the submission may create.
     pub fn track(mut self, submission: Submission) -> Self {
-        self.stage = Stage::Deciding(submission.decide().map(|(decision, _)| decision).boxed());
+        self.stage = Stage::Deciding(submission.decide().boxed());
         self
     }
 
@@ -120,10 +119,6 @@ impl DisconnectGuard {
     pub async fn reattach(&mut self, view: LeaseView) -> Result<(LeaseView, u64), ServiceError> {
         let lease = view.id;
         self.stage = Stage::Lease(lease);
-        if self.group.level() < LEVEL_CALLERS {
-            let keepalive = Command::Keepalive(Keepalive { leases: vec![lease] });
-            return Ok((view, self.group.submit(keepalive).await?.index));
-        }
         self.update(Command::Reattach(Reattach { lease, call: self.call })).await
     }
 
@@ -138,7 +133,7 @@ impl DisconnectGuard {
 
     /// Withdraws this request's claim to a grant that it will not deliver, so that the grant lapses.
     pub async fn withhold(&mut self, lease: LeaseId) {
-        if self.call != NO_CALL && self.group.level() >= LEVEL_ENDINGS {
+        if self.call != NO_CALL {
             let detach = Detach { calls: vec![(lease, self.call)], for_good: false };
             // After a failure the lease expires instead, and counts as estimated.
             let _ = self.group.submit(Command::Detach(detach)).await;
@@ -207,8 +202,7 @@ impl Drop for DisconnectGuard {
                 }
                 Stage::Idle => None,
             };
-            // At feature level 1 the waiter is cancelled when its keepalives stop.
-            let Some(lease) = lease.filter(|_| group.level() >= LEVEL_CALLERS) else { return };
+            let Some(lease) = lease else { return };
             let detach = Detach { calls: vec![(lease, call)], for_good };
             if let Err(error) = group.submit(Command::Detach(detach)).await {
                 tracing::debug!(group = group.name(), %lease, %error, "failed to record a disconnect");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ratequeue_api::cluster::NodeView;
 use ratequeue_limiter::{BadName, BudgetFault, LeaseId, Quotas, Refusal, ResourceName};
-use ratequeue_raft::{BackupError, ChangeError, CheckpointSkipped, Group, SubmitError};
+use ratequeue_raft::{BackupError, ChangeError, CheckpointSkipped, Group, NodeId, SubmitError};
 
 use crate::auth::Denied;
 use crate::cluster::Refused;
@@ -69,9 +69,9 @@ pub enum Cause {
     LivesElsewhere { here: String, wanted: String },
     #[error("the resource is being created in {here}, not in {wanted}")]
     BeingCreated { here: String, wanted: String },
-    /// Two resources of a pool, each with its placement.
-    #[error("the resources in any_of must have one placement, but {} is in {} and {} is in {}", .first.0, .first.1, .other.0, .other.1)]
-    PlacementMismatch { first: (ResourceName, String), other: (ResourceName, String) },
+    /// The known resources of a pool in their order, each with its placement.
+    #[error("the resources in any_of must have one placement")]
+    PlacementMismatch(Vec<(ResourceName, String)>),
     #[error("there is no placement {wanted:?}: it must be one of {places:?}")]
     NoPlacement { wanted: String, places: Vec<String> },
     #[error("a new definition needs a placement: one of {0:?}")]
@@ -80,8 +80,9 @@ pub enum Cause {
     NoRegion(NoRegion),
     #[error("{0}")]
     BadPlacement(BadName),
-    #[error("a percent-encoded name or lane needs feature level 5")]
-    EncodedName,
+    /// The cluster is below the lowest level that serves clients. The request had no effect.
+    #[error("the upgrade is not finished")]
+    UpgradeUnfinished { missing: Option<NodeId> },
     /// A slow read was rejected or failed.
     #[error("{0}")]
     NotRead(NotRead),
@@ -204,13 +205,12 @@ impl ServiceError {
             | Cause::GrantExpired(_)
             | Cause::LivesElsewhere { .. }
             | Cause::BeingCreated { .. }
-            | Cause::PlacementMismatch { .. }
+            | Cause::PlacementMismatch(_)
             | Cause::NoPlacement { .. }
             | Cause::PlacementRequired(_)
             | Cause::LeaseBeforeRestore
             | Cause::NoRegion(_)
             | Cause::BadPlacement(_)
-            | Cause::EncodedName
             | Cause::Change(_)
             | Cause::InvalidNode { .. }
             | Cause::Denied(
@@ -232,6 +232,7 @@ impl ServiceError {
             | Cause::NotRead(_)
             | Cause::BackupError(_)
             | Cause::TooManyStreams
+            | Cause::UpgradeUnfinished { .. }
             | Cause::Denied(Denied::NotAdmitted(_))
             | Cause::UnexpectedReply => false,
         }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ratequeue_api::Secret;
 use ratequeue_limiter::{
-    Action, ApiKey, ChangeKey, Command, KeyChange, KeyId, KeyName, LEVEL_FEEDBACK, LeaseId,
-    NamePattern, Refusal, Reply, RequestId, Scope, SecretDigest, State,
+    Action, ApiKey, ChangeKey, Command, KeyChange, KeyId, KeyName, LeaseId, NamePattern, Refusal,
+    Reply, RequestId, Scope, SecretDigest, State,
 };
 use ratequeue_raft::{Group, SubmitError};
 use tokio::time::{Instant, sleep};
@@ -241,12 +241,7 @@ impl Service {
         request: RequestId,
         id: KeyId,
     ) -> Result<Decided<Arc<ApiKey>>, ServiceError> {
-        let change = if self.node.joined_member()?.global.level() >= LEVEL_FEEDBACK {
-            KeyChange::RevokeAt { id, now_ms: unix_ms() }
-        } else {
-            KeyChange::Revoke(id)
-        };
-        self.change_key(request, change).await
+        self.change_key(request, KeyChange::RevokeAt { id, now_ms: unix_ms() }).await
     }
 
     /// Lists up to `max` API keys in order of id. The read is linearizable.

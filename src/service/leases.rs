@@ -307,17 +307,15 @@ async fn update(
     unnamed: &UnnamedDimensions,
 ) -> Result<(Reply, Vec<String>, Option<u64>), ServiceError> {
     let group = submission.group.clone();
-    let (decision, is_stripped) = submission.decide().await;
-    let (reply, index) = decided(decision?)?;
+    let (reply, index) = decided(submission.decide().await?)?;
 
     let uncounted = used.filter(|used| matches!(used, Load::Map(_))).and_then(|used| {
         let resource = group.read(|state| state.resource(&state.lease_request(lease)?.1))?;
         unnamed.record_usage(&resource, used);
         warnings::uncounted(&resource, field, used)
     });
-    let stripped = is_stripped.then(|| warnings::FEEDBACK_IGNORED.to_owned());
     let unpriced = warnings::unpriced(&reply, used.is_some());
-    Ok((reply, uncounted.into_iter().chain(stripped).chain(unpriced).collect(), index))
+    Ok((reply, uncounted.into_iter().chain(unpriced).collect(), index))
 }
 
 /// Checks that the client owns the lease or has `action` on its resource. Returns true for the

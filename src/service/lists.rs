@@ -5,8 +5,8 @@
 use std::ops::Bound;
 
 use futures::future::join_all;
-use ratequeue_limiter::{LEVEL_SHARING, NamePattern, ResourceFilter, ResourceName, ResourceView};
-use ratequeue_raft::{Group, SubmitError};
+use ratequeue_limiter::{NamePattern, ResourceName, ResourceView};
+use ratequeue_raft::Group;
 
 use super::error::ServiceError;
 use super::relay::REPLY_TIMEOUT;
@@ -36,21 +36,14 @@ impl Service {
     /// the page.
     ///
     /// # Errors
-    /// Too many lists are queued, or another region may be too old for the filter.
+    /// Too many lists are queued.
     pub async fn list_resources<T: Send + 'static>(
         &self,
         query: ResourceQuery,
         render: impl FnOnce(Page<ResourceView>) -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
         let member = self.node.joined_member()?;
-        let call = if member.global.level() >= LEVEL_SHARING {
-            PeerCall::Matching(query.clone())
-        } else if query.filter == ResourceFilter::default() || member.regions.others().is_empty() {
-            let PageQuery { after, max, readable } = query.page.clone();
-            PeerCall::Resources { after, max: u32::try_from(max).unwrap_or(u32::MAX), readable }
-        } else {
-            return Err(SubmitError::FeatureNotEnabled { behind: None }.into());
-        };
+        let call = PeerCall::Matching(query.clone());
         let page =
             |answer| if let PeerAnswer::Resources(page) = answer { Some(page) } else { None };
         let mut parts = ask_other_regions(member, &call, page).await;
@@ -77,11 +70,7 @@ impl Service {
         let member = self.node.joined_member()?;
         let page =
             |answer| if let PeerAnswer::Templates(page) = answer { Some(page) } else { None };
-        // Below that level no template exists, and other nodes may not know the request.
-        let mut parts = Vec::new();
-        if member.global.level() >= LEVEL_SHARING {
-            parts = ask_other_regions(member, &PeerCall::Templates(query.clone()), page).await;
-        }
+        let mut parts = ask_other_regions(member, &PeerCall::Templates(query.clone()), page).await;
 
         member.region.refresh().await;
         let groups = member.groups().map(Group::clone);

@@ -22,7 +22,6 @@ mod keys;
 mod leases;
 mod level_9;
 mod lists;
-mod older_levels;
 mod peers;
 mod put;
 pub mod relay;
@@ -30,6 +29,7 @@ mod resources;
 mod revocation;
 mod router;
 mod scoped;
+mod served;
 mod stats;
 mod template_stats;
 mod templates;
@@ -48,7 +48,7 @@ pub use acquire::{AcquireItem, Acquired};
 pub use current::Current;
 pub use daily::{UsagePage, UsageQuery};
 pub use error::{Cause, ServiceError};
-pub use events::{EventCursor, EventQuery, EventStream, StreamItem, original_kinds, wire_pause};
+pub use events::{EventCursor, EventQuery, EventStream, StreamItem, wire_pause};
 pub use keys::KeyDraft;
 pub use leases::{
     LeaseCursor, LeasePage, LeaseQuery, ListState, ListedLease, ReleaseItem, Updated,

@@ -5,12 +5,11 @@ use std::time::Instant;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use ratequeue_limiter::{ResourceFilter, UsagePeriod};
 
 use super::Service;
 use super::error::ServiceError;
 use super::relay::PeerHandler;
-use super::{PageQuery, ResourceQuery};
+
 use crate::node::peer_calls::{ApiCall, ApiReply, PeerAnswer, PeerCall, RelayAnswer, Verdict};
 
 /// Serves relayed API requests as if a client had sent them to this node.
@@ -59,19 +58,11 @@ impl<A: ApiHandler> PeerHandler for Dispatcher<A> {
                 }
                 PeerCall::Exists(name) => service.exists(&name).await.map(PeerAnswer::Exists),
                 PeerCall::Events(call) => service.events_page(call).await.map(PeerAnswer::Events),
-                PeerCall::Resources { after, max, readable } => {
-                    let max = usize::try_from(max).unwrap_or(usize::MAX);
-                    let (page, filter) =
-                        (PageQuery { after, max, readable }, ResourceFilter::default());
-                    let query = ResourceQuery { page, filter };
-                    service.region_resources(query).await.map(PeerAnswer::Resources)
+                PeerCall::Unused5 | PeerCall::Unused10 => {
+                    Ok(PeerAnswer::Refused("this request is no longer served".to_owned()))
                 }
                 PeerCall::Matching(query) => {
                     service.region_resources(query).await.map(PeerAnswer::Resources)
-                }
-                PeerCall::Usage(query) => {
-                    let usage = service.region_usage(UsagePeriod::Day, query).await;
-                    usage.map(|usage| PeerAnswer::Usage(usage.page.convert()))
                 }
                 PeerCall::UsageBy(period, query) => {
                     service.region_usage(period, query).await.map(PeerAnswer::UsageBy)

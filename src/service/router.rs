@@ -332,18 +332,18 @@ impl<'a> Router<'a> {
 /// The resources have different placements.
 pub fn placement_of(member: &Member, acquire: &Acquire) -> Result<Option<String>, ServiceError> {
     let locate = |name| member.locate(name).map(|home| home.placement);
-    let found = acquire.members().find_map(|name| Some((name, locate(name)?)));
-    let Some((first, placement)) = found else { return Ok(None) };
+    let found = acquire.members().find_map(locate);
+    let Some(placement) = found else { return Ok(None) };
     // A removed region may be about to be restored. A mismatch lets the client use the other members.
-    let mut others = (acquire.members().filter(|name| *name != first))
-        .filter_map(|name| Some((name, locate(name).or_else(|| member.lost_placement(name))?)));
-    match others.find(|(_, other)| *other != placement) {
-        None => Ok(Some(placement)),
-        Some((name, other)) => {
-            let (first, other) = ((first.clone(), placement), (name.clone(), other));
-            Err(Cause::PlacementMismatch { first, other }.into())
-        }
+    let placed = || {
+        let members = acquire.members();
+        members
+            .filter_map(|name| Some((name, locate(name).or_else(|| member.lost_placement(name))?)))
+    };
+    if acquire.alternatives.is_empty() || placed().all(|(_, other)| other == placement) {
+        return Ok(Some(placement));
     }
+    Err(Cause::PlacementMismatch(placed().map(|(name, at)| (name.clone(), at)).collect()).into())
 }
 
 /// Wraps the result of a local handler.

@@ -2,8 +2,7 @@
 //! one that adds or removes a budget outside it. The waiters get copies of the budgets that it adds.
 
 use ratequeue_limiter::{
-    Action, Command, DeleteResource, LEVEL_BUDGETS, Outcome, PatchResource, PutClaimed, Refusal,
-    Reply,
+    Action, Command, DeleteResource, Outcome, PatchResource, PutClaimed, Refusal, Reply,
 };
 use ratequeue_raft::{Applied, Group, SubmitError};
 
@@ -51,12 +50,10 @@ pub async fn submit(
     mut command: Command,
     caller: &Caller,
 ) -> Result<Decision, SubmitError> {
-    let level = command.level();
     if let Command::PutClaimed(PutClaimed { scope, .. })
     | Command::PatchResource(PatchResource { scope, .. })
     | Command::DeleteResource(DeleteResource { scope, .. }) = &mut command
         && let Some(patterns) = caller.patterns(Action::Resources)
-        && (level >= LEVEL_BUDGETS || may_have_budgets(group).await?)
     {
         *scope = Some(patterns);
     }
@@ -71,12 +68,4 @@ pub async fn submit(
     // Others may have arrived meanwhile. The change has happened, whatever becomes of these.
     let _ = member.load_for_waiters(queues()).await;
     Ok(applied.into())
-}
-
-/// Returns false for a group that is not upgraded, which could not decode a scope either.
-async fn may_have_budgets(group: &Group) -> Result<bool, SubmitError> {
-    if group.level() < LEVEL_BUDGETS {
-        group.read_barrier().await?;
-    }
-    Ok(group.level() >= LEVEL_BUDGETS)
 }

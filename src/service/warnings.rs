@@ -5,10 +5,6 @@ use ratequeue_limiter::{
     Rule, TtlMs, caps,
 };
 
-/// The warning for a release or extend whose newer fields were dropped.
-pub const FEEDBACK_IGNORED: &str = "The feedback in this request was ignored: it needs feature \
-    level 4, which is enabled once every node has been upgraded.";
-
 /// The start of the warning of [`capped_ttl`].
 pub const TTL_CAPPED: &str = "ttl_ms is capped";
 

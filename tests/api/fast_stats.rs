@@ -35,7 +35,7 @@ async fn stats_and_events_show_fast_grants() {
         assert!(stat("reserved") > 0, "{stats}");
         assert_eq!((stat("used"), stat("reserved") + stat("remaining")), (used, quota - used));
     }
-    // The client types of version 0.1 can still parse these stats.
+    // The Rust client can parse these stats.
     assert_eq!(typed_client.stats("r").await.unwrap().limits["units"].used, 7);
 
     // Only the event of the last grant is marked as fast.

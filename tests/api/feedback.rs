@@ -279,10 +279,7 @@ async fn read_until(stream: &mut reqwest::Response, kind: &str) -> String {
 async fn a_providers_429_shows_in_stats_series_metrics_and_events() {
     let node = node_with(rate(1000, HOUR_MS)).await;
     let client = &node.client;
-    let events = || bare_client().get(format!("{}/v1/events", node.url()));
-    // A request without a `User-Agent` is taken for a 0.1 client, and gets no newer event kinds.
-    let mut current = events().header("user-agent", "test").send().await.unwrap();
-    let mut old_client = events().send().await.unwrap();
+    let mut events = bare_client().get(format!("{}/v1/events", node.url())).send().await.unwrap();
 
     let first = client.granted("r", json!({"load": 100})).await.id();
     let second = client.granted("r", json!({"load": 20})).await.id();
@@ -321,10 +318,9 @@ async fn a_providers_429_shows_in_stats_series_metrics_and_events() {
 
     client.post(RESUME, json!({})).await.is(200);
     client.delete("/v1/resources/r").await.is(204);
-    let current = read_until(&mut current, "deleted").await;
-    let old = read_until(&mut old_client, "deleted").await;
+    let current = read_until(&mut events, "deleted").await;
     assert!(current.contains("\"used\":30") && current.contains("\"cause\":\"throttled\""));
     for kind in ["event: throttled", "event: paused", "event: resumed"] {
-        assert!(current.contains(kind) && !old.contains(kind), "{kind}\n{current}\n{old}");
+        assert!(current.contains(kind), "{kind}\n{current}");
     }
 }

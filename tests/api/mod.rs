@@ -9,6 +9,7 @@ mod causes;
 mod definitions;
 mod delivery;
 mod disconnect;
+mod error_fields;
 mod event_readers;
 mod events;
 mod fail_fast;

@@ -1,17 +1,13 @@
-//! Adaptive resources: defining them, the preset fallback, and how commands show the pace.
-//!
-//! A preset's *fallback* is its non-adaptive definition, for servers that have no adaptive limits.
+//! Adaptive resources: defining them, and how commands show the pace.
 
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
+use super::{assert_exit, assert_stderr, run_cli, run_with_stdin};
+use crate::harness::{Client, Node, Terminal, program_in_session, ratequeue_command};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
-
-use super::held::PinnedNode;
-use super::{assert_exit, assert_stderr, run_cli, run_with_stdin};
-use crate::harness::{Client, Node, Terminal, program_in_session, ratequeue_command};
 
 async fn cli(client: &Client, line: &str) -> Output {
     run_cli(client, &line.split(' ').collect::<Vec<_>>()).await
@@ -29,11 +25,11 @@ async fn report_provider_limit(client: &Client, name: &str, limit: u64) {
     client.post(&format!("/v1/leases/{}/release", lease.id()), report).await.is(200);
 }
 
-/// Returns a shared conformance case: a preset's `resource`, and its `fallback` for older servers.
-fn fallback_case(name: &str) -> Value {
+/// Returns a shared conformance case: a preset's `resource`, and its `plain` form.
+fn plain_case(name: &str) -> Value {
     let file: Value =
         serde_json::from_str(include_str!("../../sdk/conformance/preset_cases.json")).unwrap();
-    let mut cases = file["fallback_cases"].as_array().unwrap().iter();
+    let mut cases = file["plain_cases"].as_array().unwrap().iter();
     cases.find(|case| case["name"] == name).unwrap().clone()
 }
 
@@ -70,11 +66,11 @@ async fn adaptive_can_be_toggled_by_flags_settings_and_files() {
 }
 
 #[tokio::test]
-async fn set_rescales_the_bursts_of_adaptive_and_fallback_presets() {
+async fn set_rescales_the_bursts_of_adaptive_and_plain_presets() {
     let node = Node::start().await;
     let client = &node.client;
-    client.put("/v1/resources/r", fallback_case("openai")["fallback"].take()).await.is(201);
-    // The quotas start at 500 rpm and 90,000 tpm. The fallback's bursts are 1/60 of the `rpm` quota
+    client.put("/v1/resources/r", plain_case("openai")["plain"].take()).await.is(201);
+    // The quotas start at 500 rpm and 90,000 tpm. The plain bursts are 1/60 of the `rpm` quota
     // and 4% of the `tpm` quota, and an adaptive preset's bursts equal its quotas. Each case
     // changes the result of the previous one, and has the expected bursts of `rpm` and `tpm`.
     for (settings, rpm, tpm) in [
@@ -155,46 +151,6 @@ async fn the_command_in_a_warning_corrects_the_quota() {
     assert_eq!([&tpm["quota"], &tpm["burst"]], [30_000, 30_000]);
     let stdout = assert_exit(&cli(client, "stats").await, 0);
     assert!(!stdout.contains("warning") && !stdout.contains("paced"), "{stdout}");
-}
-
-#[tokio::test]
-async fn a_preset_falls_back_at_feature_level_4() {
-    let node = PinnedNode::start(4).await;
-    let client = &node.client;
-    let warning = ["warning: ", "is not adaptive", "0.3.0"];
-    let created = cli(client, "resource create r --preset openai --rpm 600").await;
-    assert_stderr(&created, 0, &warning);
-    // The fallback's burst is one second of the quota: 600 / 60.
-    assert!(assert_exit(&created, 0).contains("limits.rpm.burst: 10\n"));
-    assert_eq!(get_resource(client, "r").await["limits"]["rpm"]["burst"], 10);
-    assert_stderr(
-        &cli(client, "template create t --match t:* --preset groq --rpm 5").await,
-        0,
-        &warning,
-    );
-    // A preset without quotas has no fallback.
-    for line in ["resource create s --preset openai", "template create u --match u:* --preset groq"]
-    {
-        assert_stderr(&cli(client, line).await, 1, &["without quotas", "0.3.0", "--rpm"]);
-    }
-
-    // `apply` also falls back, and reports each outcome for both the resource and the template.
-    let mut case = fallback_case("anthropic");
-    let mut template = case["resource"].clone();
-    template["match"] = json!("a:*");
-    let file = json!({"resources": {"a": case["resource"].take()}, "templates": {"a": template}});
-    for (flags, outcome) in
-        [(&["--dry-run"][..], "a: would be created"), (&[], "a: created"), (&[], "a: unchanged")]
-    {
-        let args = [&["resource", "apply", "-"], flags].concat();
-        let applied = run_with_stdin(client, &args, &file.to_string()).await;
-        assert_stderr(&applied, 0, &warning);
-        assert_eq!(assert_exit(&applied, 0).matches(outcome).count(), 2, "{outcome}");
-    }
-    assert_eq!(
-        get_resource(client, "a").await["limits"]["itpm"],
-        case["fallback"]["limits"]["itpm"]
-    );
 }
 
 /// `preset_burst` marks a limit as a preset's. Without the pace, its bucket could admit twice the

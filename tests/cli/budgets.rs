@@ -8,13 +8,11 @@
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
+use super::{assert_exit, assert_stderr, cli, run_with_stdin};
+use crate::harness::{Client, Node, ratequeue_command};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
-
-use super::held::PinnedNode;
-use super::{assert_exit, assert_stderr, cli, run_with_stdin};
-use crate::harness::{Client, Node, ratequeue_command};
 
 const CREATE_TENANTS: &str = "template create tenants --match tenant:* --spend 0.01/month";
 const CREATE_LLM: &str = "resource create llm --preset openai --tpm 90k --budget tenant:{lane} \
@@ -164,34 +162,6 @@ resources:
     let stdout = assert_exit(&applied, 0);
     let order: Vec<_> = stdout.lines().filter_map(|line| line.strip_suffix(": created")).collect();
     assert_eq!(order, ["template tenants", "tenant:big", "total", "z", "template models", "a"]);
-}
-
-/// Daily usage and budgets need level 5. A preset drops its daily usage with a warning, and
-/// settings that have their default values are accepted.
-#[tokio::test]
-async fn feature_level_4_accepts_presets_but_not_daily_usage_or_budgets() {
-    let node = PinnedNode::start(4).await;
-    let file = "
-resources:
-  paced: {preset: openai, rpm: 60}
-  unpaced: {preset: openai, rpm: 60, adaptive: false}
-  plain: {rate: 1/s, budgets: [], prices: {}, usage_days: 0, queue: {fail_fast: false}}
-";
-    let warnings = ["paced is not adaptive and keeps no daily", "unpaced keeps no daily usage"];
-    assert_stderr(&apply(&node.client, file).await, 0, &warnings);
-    let without_preset =
-        "{usage_days: 35, limits: {rpd: {kind: rate, quota: 5, period: day, cost: one}}}";
-    assert_stderr(
-        &apply(&node.client, &format!("resources:\n  own: {without_preset}\n")).await,
-        1,
-        &["feature-not-enabled"],
-    );
-    let file = "resources:\n  r: {preset: openai, rpm: 60, budget: b}\n";
-    assert_stderr(
-        &run_with_stdin(&node.client, &["resource", "apply", "--dry-run", "-"], file).await,
-        1,
-        &["feature-not-enabled"],
-    );
 }
 
 #[tokio::test]

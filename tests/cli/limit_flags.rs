@@ -73,10 +73,10 @@ async fn a_change_that_misses_its_limit_gets_advice() {
 #[tokio::test]
 async fn region_is_an_alias_of_placement() {
     let node = node_with_one_slot().await;
-    assert_exit(&cli(&node.client, "resource create far --rate 1/1s --region global").await, 0);
-    let listed = assert_exit(&cli(&node.client, "resource list --region global").await, 0);
+    assert_exit(&cli(&node.client, "resource create far --rate 1/1s --placement global").await, 0);
+    let listed = assert_exit(&cli(&node.client, "resource list --placement global").await, 0);
     assert!(listed.contains("far") && !listed.contains("slots"), "{listed}");
-    let unknown = cli(&node.client, "resource list --region mars").await;
+    let unknown = cli(&node.client, "resource list --placement mars").await;
     assert_stderr(&unknown, 1, &["there is no placement mars", "global, local"]);
 }
 

@@ -2,12 +2,10 @@
 
 use std::process::Stdio;
 
-use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, BufReader};
-
-use super::held::PinnedNode;
 use super::{assert_exit, assert_stderr, node_with_one_slot, run_cli, run_with_stdin, text};
 use crate::harness::{Client, Node, concurrency, eventually, ratequeue_command, run};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
 
 const FILE: &str = "
 templates:
@@ -142,14 +140,6 @@ async fn a_dry_run_rejects_what_the_real_run_rejects() {
         printed.push((text(&output.stdout).replace("would be ", ""), summary));
     }
     assert_eq!(printed[0], printed[1]);
-}
-
-#[tokio::test]
-async fn a_dry_run_checks_the_feature_level() {
-    let node = PinnedNode::start(3).await;
-    let client = &node.client;
-    let output = run_with_stdin(client, &["resource", "apply", "-", "--dry-run"], FILE).await;
-    assert_stderr(&output, 1, &["feature-not-enabled", "2 of 2"]);
 }
 
 #[tokio::test]

@@ -12,8 +12,7 @@ use serde_json::{Value, json};
 use super::fake::{problem, serve};
 use crate::harness::eventually;
 
-/// A client and a fake node. Like version 0.3.0, the node rejects the field `estimated`. Only
-/// leases of the resource `priced` have a spend.
+/// A client and a fake node. Only leases of the resource `priced` have a spend.
 struct Setup {
     client: Client,
     state: Arc<Mutex<State>>,
@@ -44,11 +43,6 @@ impl Setup {
                 (200, lease)
             } else if let Some(error) = &node.error {
                 error.clone()
-            } else if request.body.contains_key("estimated") {
-                let (status, mut body) = problem(400, "bad-request");
-                body["detail"] =
-                    json!("unknown field `estimated`, expected one of `billed`, `used`");
-                (status, body)
             } else {
                 node.accepted.push(json!(request.body));
                 (200, json!({"id": "g.1", "state": "released", "refunded": {}, "debited": {}}))
@@ -138,13 +132,4 @@ async fn a_lost_report_is_logged_with_its_lane_and_amounts() {
             "{warnings:?}"
         );
     }
-}
-
-#[tokio::test]
-async fn an_older_server_gets_all_billed_usage_without_the_estimated_flag() {
-    let setup = Setup::start(None);
-    let report = Report::default().billed([("cache_write", 1), ("cache_write_1h", 2)]).estimated();
-    setup.hold("priced").await.release_with(&report).await.unwrap();
-    // The older server has no price for `cache_write_1h`, so the client adds it to `cache_write`.
-    setup.assert_only_release(json!({"billed": {"cache_write": 3}})).await;
 }

@@ -1,7 +1,4 @@
-//! The client against servers that are newer or older than itself.
-//!
-//! An *observation* is the provider's remaining quota in a report. Its *details* are `limit` and
-//! `reset_ms`, which a 0.2 server rejects.
+//! The client against newer servers, and against gateways in front of them.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,7 +11,7 @@ use ratequeue_api::key::CreateKeyRequest;
 use ratequeue_api::{ErrorCode, LeaseState, Load, Resource};
 use serde_json::{Value, json};
 
-use super::fake::{Log, problem, serve};
+use super::fake::{problem, serve};
 
 fn client(url: &str) -> Client {
     Client::new(url, None, Duration::from_secs(10)).unwrap()
@@ -154,95 +151,14 @@ async fn releases_without_feedback_when_the_server_rejects_it() {
     assert_eq!(sent, [full, json!({"used": 3})]);
 }
 
-/// Starts a node that, like 0.2, rejects a whole request in which an observation has a `limit` or a
-/// `reset_ms`. It also rejects an observation of the limit `unknown`.
-fn node_without_observation_details() -> (Client, Log) {
-    let (url, log) = serve(|request| {
-        let body = json!(request.body).to_string();
-        if ["\"limit\"", "\"reset_ms\"", "\"unknown\""].iter().any(|key| body.contains(key)) {
-            problem(400, "bad-request")
-        } else if let Some(Value::Array(items)) = request.body.get("items") {
-            (200, json!({"items": vec![released(); items.len()]}))
-        } else {
-            (200, if request.path.ends_with("/extend") { held() } else { released() })
-        }
-    });
-    (client(&url), log)
-}
-
-/// Returns the bodies of the logged requests, and clears the log.
-fn take_bodies(log: &Log) -> Vec<Value> {
-    log.lock().drain(..).map(|request| json!(request.body)).collect()
-}
-
-/// Returns a report with an observation of `limit`, its full request body, and the reduced body
-/// that a 0.2 server accepts.
-fn detailed_report(limit: &str) -> (Report, Value, Value) {
-    let observation = Observation::new(7).limit(90).reset_ms(4);
-    let report = Report::default().used(Load::One(3)).throttled(Some(9));
-    let body = |observation: Value| {
-        let observed = json!({limit: observation});
-        json!({"used": 3, "outcome": "throttled", "retry_after_ms": 9, "observed": observed})
-    };
-    let full = body(json!({"remaining": 7, "limit": 90, "reset_ms": 4}));
-    (report.observation(limit, observation), full, body(json!({"remaining": 7})))
-}
-
-#[tokio::test]
-async fn omits_only_the_details_of_observations_once_a_server_has_rejected_them() {
-    let (report, full, basic) = detailed_report("tpm");
-    for extends_first in [false, true] {
-        let (client, log) = node_without_observation_details();
-        if extends_first {
-            client.report("g.1", &report).await.unwrap();
-        } else {
-            client.release_with("g.1", &report).await.unwrap();
-        }
-        assert_eq!(take_bodies(&log), [full.clone(), basic.clone()]);
-
-        // From now on, the client and its clones omit the details at the first attempt.
-        client.clone().report("g.2", &report).await.unwrap();
-        client.release_with("g.2", &report).await.unwrap();
-        assert_eq!(take_bodies(&log), [basic.clone(), basic.clone()]);
-    }
-}
-
-#[tokio::test]
-async fn a_batch_with_rejected_details_loses_no_other_feedback() {
-    let (client, log) = node_without_observation_details();
-    let (report, _, basic) = detailed_report("tpm");
-    for result in join_all(["g.1", "g.2", "g.3"].map(|id| client.release_with(id, &report))).await {
-        result.unwrap();
-    }
-
-    let bodies = take_bodies(&log);
-    assert_eq!(bodies[0]["items"].as_array().map(Vec::len), Some(3));
-    // The accepted releases may be batched or single. Compare them without their lease ids.
-    let accepted = bodies.into_iter().filter(|body| !body.to_string().contains("reset_ms"));
-    let mut releases: Vec<Value> = accepted
-        .flat_map(|body| body["items"].as_array().cloned().unwrap_or_else(|| vec![body]))
-        .collect();
-    releases.iter_mut().for_each(|release| drop(release.as_object_mut().unwrap().remove("id")));
-    assert_eq!(releases, vec![basic; 3]);
-}
-
-#[tokio::test]
-async fn keeps_sending_details_after_a_rejection_with_another_cause() {
-    let (client, log) = node_without_observation_details();
-    let (report, full, basic) = detailed_report("unknown");
-    for _ in 0..2 {
-        client.release_with("g.1", &report).await.unwrap();
-        // Each release is tried in full, then without the details, and then without any feedback.
-        assert_eq!(take_bodies(&log), [full.clone(), basic.clone(), json!({"used": 3})]);
-    }
-}
-
 #[test]
 fn leaves_out_details_that_no_server_accepts() {
     let invalid = Observation::new(7).limit(0).reset_ms(u64::MAX);
-    // Replace the observation of the report. The result must equal the body without details.
-    let report = detailed_report("tpm").0.observation("tpm", invalid);
-    assert_eq!(json!(report), detailed_report("tpm").2);
+    let report = Report::default().observation("tpm", Observation::new(1).limit(90));
+    assert_eq!(
+        json!(report.observation("tpm", invalid)),
+        json!({"observed": {"tpm": {"remaining": 7}}})
+    );
 }
 
 #[tokio::test]

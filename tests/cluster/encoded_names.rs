@@ -1,9 +1,9 @@
-//! Percent-encoded ids in names, which enter the log only from feature level 5.
+//! Percent-encoded ids in names.
 
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, assert_success};
-use crate::harness::{concurrency, eventually, run};
+use crate::harness::{concurrency, run};
 use crate::machine_lock::MachineLock;
 
 /// The id `a|b`, percent-encoded as a name.
@@ -17,14 +17,9 @@ fn definition_with(field: &str, value: Value) -> Value {
 }
 
 #[tokio::test]
-async fn encoded_names_need_level_5_wherever_they_appear() {
+async fn encoded_names_are_accepted_wherever_a_name_appears() {
     let _machine = MachineLock::shared();
-    let mut cluster = Cluster::configured(3);
-    // Node 3 simulates an older version, which keeps the cluster at level 4.
-    cluster.node_mut(3).level_max = Some(4);
-    cluster.start().await;
-    cluster.init().await;
-    assert_success(&cluster.cli(&["transfer-leader", "--to", "1"]).await);
+    let cluster = Cluster::formed(3).await;
     cluster.at(1).create("r", concurrency(100)).await;
     cluster.at(1).create_fast("fast", json!({"limits": concurrency(1_000)})).await;
     cluster
@@ -48,34 +43,6 @@ async fn encoded_names_need_level_5_wherever_they_appear() {
         (format!("/v1/resources/user:{NAME_IN_PATH}/acquire"), json!({})),
         ("/v1/acquire".to_owned(), json!({"any_of": ["r", format!("user:{NAME}")]})),
     ];
-
-    for node in [cluster.at(1), cluster.at(2)] {
-        for (path, body) in &puts {
-            node.put(path, body.clone()).await.problem(503, "feature-not-enabled");
-        }
-        node.patch("/v1/resources/r", patch.clone()).await.problem(503, "feature-not-enabled");
-        node.post("/v1/keys", key.clone()).await.problem(503, "feature-not-enabled");
-        for (path, body) in &acquires {
-            // The node holds a block, but must not make a fast grant that it could never settle.
-            node.granted_fast("fast", json!({})).await;
-            node.post(path, body.clone())
-                .await
-                .problem(400, "bad-request")
-                .assert_detail(&["level 5"]);
-        }
-        let batch = json!({"items": [{"resource": "r", "lane": NAME}, {"resource": "r"}]});
-        let items = &node.post("/v1/acquire:batch", batch).await.body["items"];
-        assert_eq!([&items[0]["status"], &items[1]["status"]], [400, 200], "{items}");
-    }
-
-    // Once node 3 is upgraded, the same requests succeed.
-    cluster.node_mut(3).stop().await;
-    cluster.node_mut(3).level_max = None;
-    cluster.node_mut(3).start().await;
-    for id in [1, 2] {
-        let is_raised = || async { cluster.at(id).is_at_max_level().await.then_some(()) };
-        eventually("the level rises", is_raised).await;
-    }
 
     let node = cluster.at(2);
     for (path, body) in puts {

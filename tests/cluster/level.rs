@@ -3,20 +3,16 @@
 use std::time::{Duration, Instant};
 
 use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success};
 use crate::harness::billing::weekly;
 use crate::harness::{ApiResponse, LEVEL, concurrency, eventually, sleep_until};
 use crate::machine_lock::MachineLock;
 
-/// The node that simulates an older version by supporting only level 1.
+/// The node that simulates the previous release.
 const OLD_NODE: u64 = 3;
-
-/// Returns a resource definition that requires level 2.
-fn level_2_definition() -> Value {
-    json!({"limits": concurrency(1), "queue": {"claim_ms": 1_000}})
-}
+const PREVIOUS: u32 = ratequeue_limiter::LEVEL_SERVED_MIN;
 
 async fn level_at(cluster: &Cluster, id: u64) -> u64 {
     let view = cluster.at(id).get("/v1/cluster").await;
@@ -37,45 +33,35 @@ async fn queue_and_disconnect(cluster: &Cluster, id: u64) {
     task.abort();
 }
 
-async fn put_level_2_resource(cluster: &Cluster, id: u64) -> ApiResponse {
-    cluster.at(id).put("/v1/resources/claimed", level_2_definition()).await
+/// Makes a change that needs the highest level.
+async fn put_plan(cluster: &Cluster, id: u64) -> ApiResponse {
+    cluster.at(id).put("/v1/templates/pro", json!({"limits": concurrency(1)})).await
 }
 
 #[tokio::test]
 async fn the_level_rises_once_the_last_member_supports_it() {
     let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
-    cluster.node_mut(OLD_NODE).level_max = Some(1);
+    cluster.node_mut(OLD_NODE).level_max = Some(PREVIOUS);
     cluster.start().await;
     cluster.init().await;
     for leader in [OLD_NODE, 1] {
         assert_success(&cluster.cli(&["transfer-leader", "--to", &leader.to_string()]).await);
         for id in [1, 2, OLD_NODE] {
-            put_level_2_resource(&cluster, id).await.problem(503, "feature-not-enabled");
+            put_plan(&cluster, id).await.problem(503, "feature-not-enabled");
         }
     }
     // The leader has the newer version, so it knows the feature and names the node that blocks it.
-    put_level_2_resource(&cluster, 1)
-        .await
-        .problem(503, "feature-not-enabled")
-        .assert_detail(&["Node 3"]);
+    put_plan(&cluster, 1).await.problem(503, "feature-not-enabled").assert_detail(&["Node 3"]);
 
-    // A name with a slash also needs level 2.
-    let definition = json!({"limits": concurrency(1)});
-    for id in [1, 2, OLD_NODE] {
-        let response =
-            cluster.at(id).put("/v1/resources/azure%2Fgpt-4.1", definition.clone()).await;
-        response.problem(503, "feature-not-enabled");
-    }
-
-    // All level 1 operations work, including the handling of a client that disconnects.
+    // The older operations work, including the handling of a client that disconnects.
     cluster.at(1).create("r", concurrency(1)).await;
     let held = cluster.at(2).granted("r", json!({"load": 0})).await.id();
     queue_and_disconnect(&cluster, 1).await;
     queue_and_disconnect(&cluster, OLD_NODE).await;
     cluster.at(OLD_NODE).release(&held).await.is(200);
     for id in [1, 2, OLD_NODE] {
-        assert_eq!(level_at(&cluster, id).await, 1, "node {id}");
+        assert_eq!(level_at(&cluster, id).await, u64::from(PREVIOUS), "node {id}");
     }
     cluster.assert_converged(&[1, 2, OLD_NODE]).await;
 
@@ -89,20 +75,15 @@ async fn the_level_rises_once_the_last_member_supports_it() {
         })
         .await;
     }
-    put_level_2_resource(&cluster, OLD_NODE).await.is(201);
-    // The global group, which holds the resource names, may raise its level a moment later.
-    eventually("a name that needs level 2 is accepted", || async {
-        let response =
-            cluster.at(OLD_NODE).put("/v1/resources/azure%2Fgpt-4.1", definition.clone()).await;
-        (response.status == 201).then_some(())
-    })
-    .await;
+    // The global group, which holds the names, may raise its level a moment later.
+    let is_accepted = || async { put_plan(&cluster, OLD_NODE).await.is_success().then_some(()) };
+    eventually("the plan is accepted", is_accepted).await;
     cluster.assert_converged(&[1, 2, OLD_NODE]).await;
 
     // A rollback is now impossible: the older version reports the unsupported level and exits
     // before it does anything.
     cluster.node_mut(OLD_NODE).stop().await;
-    cluster.node_mut(OLD_NODE).level_max = Some(1);
+    cluster.node_mut(OLD_NODE).level_max = Some(PREVIOUS);
     cluster.node_mut(OLD_NODE).spawn();
     assert_eq!(cluster.node_mut(OLD_NODE).wait_for_exit().await.code(), Some(78));
     assert!(
@@ -125,12 +106,12 @@ async fn a_node_that_does_not_support_the_level_cannot_join_or_restart() {
         (level_at(&cluster, 1).await == LEVEL).then_some(())
     })
     .await;
-    cluster.configure_node(4).level_max = Some(1);
+    cluster.configure_node(4).level_max = Some(PREVIOUS);
     cluster.node_mut(4).start().await;
     let message = assert_failure(
         &cluster.cli(&["add-node", "--id", "4"]).await,
         1,
-        &["node 4 supports only feature level 1"],
+        &["node 4 supports only feature level 9"],
     );
     assert!(message.contains("install the version that the others run"), "{message}");
     let view = cluster.at(1).get("/v1/cluster").await.is(200).body.clone();
@@ -138,7 +119,7 @@ async fn a_node_that_does_not_support_the_level_cannot_join_or_restart() {
 
     // A member that is rolled back to the older version exits before it applies anything.
     cluster.node_mut(OLD_NODE).stop().await;
-    cluster.node_mut(OLD_NODE).level_max = Some(1);
+    cluster.node_mut(OLD_NODE).level_max = Some(PREVIOUS);
     cluster.node_mut(OLD_NODE).spawn();
     assert_eq!(cluster.node_mut(OLD_NODE).wait_for_exit().await.code(), Some(78));
     let log = cluster.node(OLD_NODE).log();
@@ -159,7 +140,7 @@ async fn levels_at(cluster: &Cluster, id: u64) -> [u64; 2] {
 async fn a_node_of_a_new_cluster_is_ready_only_once_the_level_is_raised() {
     let _machine = MachineLock::shared();
     // Node 4 is a learner of the global group, and joins it last.
-    for level_max in [None, Some(2)] {
+    for level_max in [None, Some(PREVIOUS)] {
         let mut cluster = Cluster::configured(4);
         cluster.node_mut(4).level_max = level_max;
         cluster.start().await;
@@ -177,7 +158,7 @@ async fn a_node_of_a_new_cluster_is_ready_only_once_the_level_is_raised() {
 async fn an_upgraded_region_can_be_rolled_back_while_another_is_not_upgraded() {
     let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
-    cluster.members.values_mut().for_each(|member| member.level_max = Some(2));
+    cluster.members.values_mut().for_each(|member| member.level_max = Some(PREVIOUS));
     cluster.start().await;
     cluster.init().await;
     let restart = async |cluster: &mut Cluster, id, level_max| {
@@ -187,12 +168,12 @@ async fn an_upgraded_region_can_be_rolled_back_while_another_is_not_upgraded() {
         cluster.node(id).ready().await;
     };
 
-    // Upgrade only the EU node, and allow time for a raise. Its region must stay at level 2, so
+    // Upgrade only the EU node, and allow time for a raise. Its region must stay at its level, so
     // that the node can be rolled back.
     restart(&mut cluster, 1, None).await;
     sleep_until(Instant::now() + Duration::from_millis(1_500)).await;
-    assert_eq!(levels_at(&cluster, 1).await, [2, 2]);
-    restart(&mut cluster, 1, Some(2)).await;
+    assert_eq!(levels_at(&cluster, 1).await, [u64::from(PREVIOUS); 2]);
+    restart(&mut cluster, 1, Some(PREVIOUS)).await;
 
     for id in [1, 2] {
         restart(&mut cluster, id, None).await;
@@ -207,7 +188,7 @@ async fn an_upgraded_region_can_be_rolled_back_while_another_is_not_upgraded() {
 async fn edits_keep_caps_at_level_9_and_mean_the_same_after_the_rise() {
     let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
-    cluster.node_mut(OLD_NODE).level_max = Some(9);
+    cluster.node_mut(OLD_NODE).level_max = Some(PREVIOUS);
     cluster.start().await;
     cluster.init().await;
     assert_eq!(level_at(&cluster, 1).await, 9);

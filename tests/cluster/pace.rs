@@ -4,7 +4,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, assert_success};
-use crate::harness::{ApiResponse, Client, eventually, rate, run};
+use crate::harness::{ApiResponse, Client, run};
 use crate::machine_lock::MachineLock;
 
 const DAY_MS: u64 = 86_400_000;
@@ -95,55 +95,11 @@ async fn the_pace_and_a_debit_survive_a_failover_and_a_restart() {
 }
 
 #[tokio::test]
-async fn level_4_rejects_adaptive_and_applies_only_the_remaining_field() {
+async fn every_route_rejects_an_invalid_limit_or_reset_in_an_observation() {
     let _machine = MachineLock::shared();
-    let mut cluster = Cluster::configured(3);
-    cluster.node_mut(3).level_max = Some(4);
-    cluster.start().await;
-    cluster.init().await;
-    assert_success(&cluster.cli(&["transfer-leader", "--to", "3"]).await);
+    let cluster = Cluster::formed(1).await;
     let client = cluster.at(1);
-    client.create("r", rate(1_000, DAY_MS)).await;
-
-    let mut template = adaptive();
-    template["match"] = json!("model:*");
-    for response in [
-        client.put("/v1/resources/new", adaptive()).await,
-        client.put("/v1/templates/models", template).await,
-        client.patch("/v1/resources/r", json!({"feedback": {"adaptive": true}})).await,
-    ] {
-        response.problem(503, "feature-not-enabled");
-    }
-
-    // Level 4 applies `remaining`, and ignores `limit` and `reset_ms`. At level 5, a `reset_ms` of
-    // 0 would end the debit at once.
-    for (route, remaining) in [("release", 800), ("batch", 600), ("extend", 400)] {
-        let id = client.granted("r", json!({})).await.id();
-        let observation = json!({"remaining": remaining, "limit": 900, "reset_ms": 0});
-        let response = observe(client, route, &id, &observation).await;
-        assert_eq!(response["state"], if route == "extend" { "held" } else { "released" });
-        // The stats of a follower may lag.
-        let tpm = &cluster.at(3).stats("r").await["limits"]["tpm"];
-        assert_eq!((&tpm["remaining"], &tpm["provider_limit"]), (&json!(remaining), &Value::Null));
-    }
-    assert_rejects_bad_observations(client).await;
-    cluster.assert_converged(&[1, 2, 3]).await;
-
-    // After the upgrade, the last debit of level 4 still applies.
-    cluster.node_mut(3).stop().await;
-    cluster.node_mut(3).level_max = None;
-    cluster.node_mut(3).start().await;
-    let client = cluster.at(1);
-    eventually("an adaptive resource is accepted", || async {
-        client.put("/v1/resources/new", adaptive()).await.is_success().then_some(())
-    })
-    .await;
-    assert_eq!(client.stats("r").await["limits"]["tpm"]["remaining"], 400);
-    assert_rejects_bad_observations(client).await;
-}
-
-/// Asserts that every route rejects an out-of-range or mistyped `limit` or `reset_ms`.
-async fn assert_rejects_bad_observations(client: &Client) {
+    client.create("r", crate::harness::rate(1_000, DAY_MS)).await;
     let id = client.granted("r", json!({"load": 0})).await.id();
     for (field, value) in [
         ("limit", json!(0)),

@@ -205,7 +205,8 @@ async fn connection_error(node: &Member, identity: Option<(&Issued, &str)>) -> S
         cluster_id: "unknown".to_owned(),
         node: 2,
         incarnation: 1,
-        feature_level: 1,
+        feature_level: ratequeue_limiter::LEVEL_MAX,
+        peer_level_min: 0,
         listen: "127.0.0.1:0".parse().unwrap(),
         tls,
     };

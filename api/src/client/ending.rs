@@ -65,7 +65,7 @@ struct Awaited(Option<Ending>);
 impl Ending {
     pub fn new(client: &Client, lease: &Lease, mut report: Report, timeout: Duration) -> Self {
         let is_billed = lease.spend.is_some() || !lease.budgets.is_empty();
-        // An older server should never see the field that only prices need.
+        // Only prices need this field.
         report.billed.take_if(|_| lease.spend.is_none());
         Self {
             client: client.clone(),

@@ -205,7 +205,7 @@ impl Held {
     /// Ends a lease whose work never started, so that it costs nothing and counts as no request.
     ///
     /// With an idempotency key that the caller chose, a duplicate may be using the lease. It is then
-    /// released as by [`Held::release_unused`], as it is on a server before 0.4.
+    /// released as by [`Held::release_unused`].
     pub async fn abandon(self) -> Result<Released, ClientError> {
         let unused = self.unused.report();
         self.release_with(&unused).await

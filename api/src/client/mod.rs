@@ -69,7 +69,6 @@ pub use error::{ClientError, Unavailable};
 pub use events::{EventMessage, EventReader, EventsRequest};
 pub use held::Held;
 use nodes::Nodes;
-use report::OmitDetails;
 pub use report::Report;
 pub use request::LeaseRequest;
 use retry::Retries;
@@ -92,7 +91,6 @@ pub struct Client {
     background: Arc<Background>,
     api_key: Arc<ApiKey>,
     warnings: Arc<Warnings>,
-    omit_details: Arc<OmitDetails>,
     /// Time limit for a request with all its retries, excluding time in the queue.
     timeout: Duration,
     failover_timeout: Option<Duration>,
@@ -120,7 +118,6 @@ impl Client {
             background: Arc::default(),
             api_key: Arc::new(ApiKey::fixed(api_key)?),
             warnings: Arc::default(),
-            omit_details: Arc::default(),
             timeout,
             failover_timeout: None,
             round_trip: Duration::ZERO,

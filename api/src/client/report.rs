@@ -1,7 +1,6 @@
 //! Usage and provider feedback, sent with a release or while a lease is held.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use ratequeue_limiter::caps::{DURATION_MS_MAX, LOAD_MAX};
@@ -17,13 +16,6 @@ use crate::feedback::{Observation, ReleaseRequest};
 use crate::lease::{Lease, Load, Released};
 use crate::path;
 
-/// After a server has rejected an observation's `limit` and `reset_ms`, they are omitted for this
-/// long. The cluster may have been upgraded by then.
-const OMIT_DETAILS: Duration = Duration::from_secs(600);
-
-/// The dimension of `billed` that a server before 0.4 has no default price for.
-const CACHE_WRITE_1H: &str = "cache_write_1h";
-
 /// Usage and provider feedback for a lease. Only the fields that are set are sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -36,14 +28,12 @@ pub struct Report {
     /// The units that the provider has counted against its quota, if they are not the usage. They
     /// replace `used` for the limits of the resource, and are sent only with a release.
     pub counted: Option<Load>,
-    /// The longest window to which `counted` applies. Limits with a longer one follow `used`, and
-    /// so do all limits on a server before 0.4.
+    /// The longest window to which `counted` applies. Limits with a longer one follow `used`.
     pub counted_window_ms: Option<u64>,
     /// True if the usage is a guess, whose spend counts as `estimated_spend`. It is sent only with a
-    /// release. A server before 0.4 gets the release without it, and then also gets `cache_write_1h`
-    /// as part of `cache_write`.
+    /// release.
     pub estimated: Option<bool>,
-    /// True if the work never started. `used` is then zero, and only for a server before 0.4.
+    /// True if the work never started. `used` is then not sent.
     pub(super) unused: bool,
     /// With `unused`: this client may have extended the lease.
     pub(super) extended: bool,
@@ -57,7 +47,7 @@ pub struct Report {
     details: BTreeMap<String, Details>,
 }
 
-/// The fields of an [`Observation`] that servers before 0.3 reject.
+/// The optional fields of an [`Observation`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Details {
     limit: Option<u64>,
@@ -101,34 +91,6 @@ impl Report {
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         let retry_after_ms = self.retry_after_ms.map(|ms| ms.saturating_sub(age_ms).max(1));
         Self { retry_after_ms, observed: BTreeMap::new(), details: BTreeMap::new(), ..self.clone() }
-    }
-
-    /// Returns the report without a field that an older server has rejected as unknown.
-    fn downgraded(&self, detail: &str) -> Option<Self> {
-        let (field, _) = detail.split_once("unknown field `")?.1.split_once('`')?;
-        let mut report = self.clone();
-        match field {
-            "counted" | "counted_window_ms" => {
-                // Such a server takes one number for all limits. The usage keeps long windows right.
-                match (report.counted.take(), report.counted_window_ms.take()) {
-                    (None, None) => return None,
-                    (counted, None) => report.used = counted,
-                    (_, Some(_)) => {}
-                }
-            }
-            "unused" | "extended" if self.unused => report.unused = false,
-            "estimated" => {
-                report.estimated.take()?;
-                if let Some(billed) = &mut report.billed
-                    && let Some(units) = billed.remove(CACHE_WRITE_1H)
-                {
-                    let sum = billed.entry("cache_write".to_owned()).or_default();
-                    *sum = sum.saturating_add(units);
-                }
-            }
-            _ => return None,
-        }
-        Some(report)
     }
 
     /// Sets the total usage.
@@ -193,21 +155,10 @@ impl Report {
     }
 }
 
-/// The time until which reports omit their [`Details`], shared by a client and its clones.
-#[derive(Debug, Default)]
-pub(super) struct OmitDetails(Mutex<Option<Instant>>);
-
-impl OmitDetails {
-    fn until(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Client {
     /// Reports usage or feedback for a held lease without changing its deadline. Usage above the
     /// charge is debited at once. An empty report extends the lease by the resource's default TTL.
     pub async fn report(&self, lease: &str, report: &Report) -> Result<Lease, ClientError> {
-        let send = |report| async move { self.extend_within(self.timeout, lease, &report).await };
         let report = Report {
             billed: None,
             counted: None,
@@ -215,14 +166,13 @@ impl Client {
             estimated: None,
             ..report.clone()
         };
-        self.send_report(&report, send).await.map(|(lease, _)| lease)
+        self.extend_within(self.timeout, lease, &report).await.map(|(lease, _)| lease)
     }
 
     /// Releases a lease with usage and feedback.
     ///
-    /// A server before 0.3 gets observations without their `limit` and `reset_ms`. If the server
-    /// rejects `billed` or the observations, the client logs a warning and releases the lease
-    /// without them. If it rejects the rest of the feedback too, it gets the usage alone.
+    /// If the server rejects `billed` or the observations, the client logs a warning and releases
+    /// the lease without them. If it rejects the rest of the feedback too, it gets the usage alone.
     pub async fn release_with(
         &self,
         lease: &str,
@@ -234,13 +184,7 @@ impl Client {
     /// Ends a lease whose work never started, so that it costs nothing. An extended lease keeps its
     /// charge.
     pub async fn abandon(&self, lease: &str) -> Result<Released, ClientError> {
-        // An older server needs a zero for each dimension. Any error recurs in the release.
-        let load = match self.lease(lease).await {
-            Err(error @ ClientError::Unavailable(_)) => return Err(error),
-            result => result.ok().and_then(|lease| lease.load),
-        };
-        let zero = Report::zero(&load.unwrap_or(Load::One(0)));
-        self.release_with(lease, &Report { unused: true, ..zero }).await
+        self.release_with(lease, &Report { unused: true, ..Report::default() }).await
     }
 
     pub(super) async fn release_within(
@@ -250,11 +194,9 @@ impl Client {
         report: &Report,
     ) -> Result<Released, ClientError> {
         let deadline = Instant::now() + timeout;
-        let send =
-            |report| async move { self.send_release(lease, &report, Retries::new(deadline)).await };
         let mut report = report.clone();
         loop {
-            let problem = match self.send_report(&report, send).await {
+            let problem = match self.send_release(lease, &report, Retries::new(deadline)).await {
                 Err(ClientError::Problem(problem)) if problem.code == ErrorCode::BadRequest => {
                     problem
                 }
@@ -263,42 +205,18 @@ impl Client {
             let unobserved =
                 Report { observed: BTreeMap::new(), details: BTreeMap::new(), ..report.clone() };
             let usage = Report { outcome: None, retry_after_ms: None, ..unobserved.clone() };
-            if let Some(older) = report.downgraded(&problem.detail) {
-                report = older;
-            } else if problem.detail.contains("billed") && report.billed.take().is_some() {
+            let field = problem.field.as_deref();
+            if field == Some("billed") && report.billed.take().is_some() {
                 self.warnings.emit(&format!("billed usage was dropped: {problem}"));
             } else if report == usage {
                 return Err(ClientError::Problem(problem));
             } else {
                 self.warnings.emit(&format!("provider feedback was dropped: {problem}"));
                 // Keep the outcome if possible, because a release without one counts as a success.
-                let keeps_outcome = problem.detail.contains("observed: ") && report != unobserved;
+                let keeps_outcome = field == Some("observed") && report != unobserved;
                 report = if keeps_outcome { unobserved } else { usage };
             }
         }
-    }
-
-    /// Sends a report, and sends it again without its [`Details`] if the server rejects it.
-    async fn send_report<T, F: Future<Output = Result<T, ClientError>>>(
-        &self,
-        report: &Report,
-        send: impl Fn(Report) -> F,
-    ) -> Result<T, ClientError> {
-        let basic = || Report { details: BTreeMap::new(), ..report.clone() };
-        let is_omitted = || self.omit_details.until().is_some_and(|until| Instant::now() < until);
-        if report.details.is_empty() || is_omitted() {
-            return send(basic()).await;
-        }
-        match send(report.clone()).await {
-            Err(ClientError::Problem(problem))
-                if problem.code == ErrorCode::BadRequest
-                    && report.downgraded(&problem.detail).is_none() => {}
-            result => return result,
-        }
-        // Only a success shows that the details were the cause.
-        let response = send(basic()).await?;
-        *self.omit_details.until() = Some(Instant::now() + OMIT_DETAILS);
-        Ok(response)
     }
 
     async fn send_release(

@@ -37,6 +37,8 @@ pub struct LinkOptions {
     pub incarnation: u64,
     /// The highest feature level that this node supports, announced in the handshake.
     pub feature_level: u32,
+    /// A peer that announces a lower feature level is rejected.
+    pub peer_level_min: u32,
     /// The listen address. For port 0, see [`Link::address`].
     pub listen: ListenAddress,
     /// TLS settings. Without them connections are plaintext, and the network must be trusted.
@@ -59,8 +61,15 @@ impl Link {
     /// If the options are invalid or the address cannot be bound. See [`ListenAddress::bind`] for
     /// names.
     pub async fn start(options: LinkOptions, service: Arc<dyn Service>) -> Result<Self, LinkError> {
-        let LinkOptions { cluster_id: cluster, node, incarnation, feature_level, listen, tls } =
-            options;
+        let LinkOptions {
+            cluster_id: cluster,
+            node,
+            incarnation,
+            feature_level,
+            peer_level_min,
+            listen,
+            tls,
+        } = options;
         if cluster.is_empty() || cluster.len() > caps::CLUSTER_ID_BYTES_MAX {
             return Err(LinkError::ClusterId { bytes: cluster.len() });
         }
@@ -70,7 +79,7 @@ impl Link {
         let stop = CancellationToken::new();
 
         let shared = Arc::new(Shared {
-            me: LocalNode { cluster, node, incarnation, feature_level },
+            me: LocalNode { cluster, node, incarnation, feature_level, peer_level_min },
             tls: tls.clone(),
             service,
             known: Arc::new(PeerRegistry::new(stop.clone())),

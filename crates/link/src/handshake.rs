@@ -31,6 +31,7 @@ pub(crate) struct LocalNode {
     pub(crate) node: u64,
     pub(crate) incarnation: u64,
     pub(crate) feature_level: u32,
+    pub(crate) peer_level_min: u32,
 }
 
 /// A connection after a successful handshake.
@@ -260,6 +261,7 @@ async fn refuse(sink: &mut Sink, refusal: Refusal) -> HandshakeError {
 
 fn check_hello(me: &LocalNode, peer: &Hello) -> Result<Channel, Refusal> {
     check_cluster(me, peer)?;
+    check_level(me, peer)?;
     if peer.to != me.node {
         let reason =
             format!("wrong node at this address: this is node {}, not {}", me.node, peer.to);
@@ -282,6 +284,7 @@ fn check_welcome(
     peer: &Hello,
 ) -> Result<(), Refusal> {
     check_cluster(me, peer)?;
+    check_level(me, peer)?;
     if peer.from != to || peer.to != me.node {
         let reason = format!(
             "node {} responded to node {}, but node {} dialed node {to}",
@@ -304,6 +307,18 @@ fn check_cluster(me: &LocalNode, peer: &Hello) -> Result<(), Refusal> {
         peer.from, peer.cluster, me.cluster
     );
     Err(Refusal::new(RefusalCode::Cluster, reason))
+}
+
+fn check_level(me: &LocalNode, peer: &Hello) -> Result<(), Refusal> {
+    if peer.feature_level >= me.peer_level_min {
+        return Ok(());
+    }
+    let reason = format!(
+        "node {} supports only feature level {}, which is too old for a rolling upgrade: stop all \
+         nodes, and start each with the new version",
+        peer.from, peer.feature_level
+    );
+    Err(Refusal::new(RefusalCode::Version, reason))
 }
 
 fn out_of_turn() -> Refusal {

@@ -365,6 +365,7 @@ impl Rejection {
             | Refusal::LastAdministrator
             | Refusal::ClaimConflict(_)
             | Refusal::TemplateConflict(_)
+            | Refusal::FollowerConflict { .. }
             | Refusal::TemplateInUse
             | Refusal::TooManyTemplates
             | Refusal::TooManyInstances

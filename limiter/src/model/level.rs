@@ -73,6 +73,9 @@ pub const LEVEL_RECOVERY: u32 = 9;
 pub const LEVEL_RESTORES: u32 = 9;
 /// Adds definitions that follow their templates, plans, and usage that is discarded only on request.
 pub const LEVEL_EDITS: u32 = 10;
+/// The level of the previous release. A group below it replays its log and rises, but serves no
+/// clients, and a node that supports less is no peer.
+pub const LEVEL_SERVED_MIN: u32 = LEVEL_RESTORES;
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u32 = LEVEL_EDITS;
 

@@ -244,6 +244,14 @@ pub enum Refusal {
     /// No limit counts any dimension of the load, so nothing would bound such requests.
     #[error(transparent)]
     Uncounted(Box<Uncounted>),
+    /// An edit of a template would make a definition that follows it invalid.
+    #[error("{why}")]
+    FollowerConflict {
+        /// That resource or template.
+        follower: ResourceName,
+        /// The explanation.
+        why: String,
+    },
 }
 
 impl Refusal {

@@ -142,6 +142,7 @@ pub fn refusal(refusal: &Refusal) -> String {
         | Refusal::NoLaneSpace { .. }
         | Refusal::ClaimConflict(_)
         | Refusal::TemplateConflict(_)
+        | Refusal::FollowerConflict { .. }
         | Refusal::Unpriced(_)
         | Refusal::TemplateInUse
         | Refusal::TooManyTemplates

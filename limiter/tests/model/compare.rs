@@ -184,6 +184,7 @@ pub fn rejection_response(refusal: &Refusal) -> Result<Response, String> {
         | Refusal::NoLaneSpace { .. }
         | Refusal::ClaimConflict(_)
         | Refusal::TemplateConflict(_)
+        | Refusal::FollowerConflict { .. }
         | Refusal::TooManyTemplates
         | Refusal::TooManyInstances
         | Refusal::TemplatesBusy

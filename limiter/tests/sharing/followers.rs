@@ -133,8 +133,10 @@ fn an_entry_examines_what_has_changed_since_its_review() {
     let edit = group.edit("crowded!", renamed());
     let command = group.reviewed(edit).unwrap();
     group.change("crowd:7", set_quota(5)).unwrap();
-    let Err(Refusal::TemplateConflict(why)) = group.apply_one(command) else { panic!("applied") };
-    assert!(why.contains("crowd:7"), "{why}");
+    let Err(Refusal::FollowerConflict { follower, .. }) = group.apply_one(command) else {
+        panic!("applied")
+    };
+    assert_eq!(follower.as_str(), "crowd:7");
 
     // So does any deletion, or an edit of another template of the same names.
     for (key, change) in [("crowd:7", Change::Delete { force: false }), ("crowd:*", set_quota(3))] {

@@ -87,16 +87,14 @@ impl Feedback {
         if self.is_uncounted {
             report.used = Some(Load::One(0));
         } else if self.used != Usage::UNKNOWN || self.ends_reservation {
-            // Unknown dimensions repeat their load, because a 0.1 server would refund them.
+            // Unknown dimensions repeat their load, as the other clients do.
             report.used = Some(as_load(self.charge()));
         }
         report.counted = self.counted.map(as_load);
         report.counted_window_ms = self.counted_window_ms;
         // The client omits this for a lease without prices.
         report.billed = self.bill.dimensions();
-        // An older server rejects this field, whereas it would ignore a bill that it cannot price.
-        let has_long_write = report.billed.iter().any(|it| it.contains_key("cache_write_1h"));
-        report.estimated = (self.is_estimated || has_long_write).then_some(self.is_estimated);
+        report.estimated = self.is_estimated.then_some(true);
         report.outcome = Some(self.outcome).filter(|outcome| *outcome != Outcome::Ok);
         report.retry_after_ms = self.retry_after_ms;
         self.observations(limits)

@@ -50,7 +50,6 @@ impl Unpriced {
 #[derive(Debug, Deserialize)]
 pub(super) struct UnpricedLoad {
     pub methods: Vec<String>,
-    pub detail: String,
 }
 
 /// The counts that a response has reported so far.

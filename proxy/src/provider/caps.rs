@@ -1,7 +1,7 @@
 //! Lowers an estimate to what a resource can ever grant, so that the provider decides whether a
 //! request is too large.
 
-use super::json::{COUNT_MAX, parse_count};
+use super::json::COUNT_MAX;
 use super::limits::Limits;
 use super::request::Tokens;
 
@@ -34,13 +34,14 @@ impl Caps {
         self
     }
 
-    /// Adds the capacity that the server named when it rejected `load` as too large.
-    pub fn with_rejection(self, detail: &str, load: Tokens) -> Self {
-        match cost_and_capacity(detail) {
-            Some((cost, input)) if cost == load.input => Self { input, ..self },
-            Some((cost, output)) if cost == load.output => Self { output, ..self },
-            Some((cost, sum)) if cost == load.input + load.output => Self { sum, ..self },
-            Some(_) | None => self,
+    /// Adds the capacity that the server named when it rejected the cost of `load` as too large.
+    pub fn with_rejection(self, (cost, capacity): (u64, u64), load: Tokens) -> Self {
+        let capacity = capacity.min(COUNT_MAX);
+        match cost {
+            _ if cost == load.input => Self { input: capacity, ..self },
+            _ if cost == load.output => Self { output: capacity, ..self },
+            _ if cost == load.input + load.output => Self { sum: capacity, ..self },
+            _ => self,
         }
     }
 
@@ -48,12 +49,4 @@ impl Caps {
         let input = load.input.min(self.input).min(self.sum);
         Tokens { input, output: load.output.min(self.output).min(self.sum - input) }
     }
-}
-
-/// Finds `COST of at most CAPACITY`.
-fn cost_and_capacity(detail: &str) -> Option<(u64, u64)> {
-    let (before, after) = detail.split_once(" of at most ")?;
-    let is_other = |each: char| !each.is_ascii_digit();
-    let (cost, capacity) = (before.rsplit(is_other).next()?, after.split(is_other).next()?);
-    Some((parse_count(cost)?, parse_count(capacity)?))
 }

@@ -213,7 +213,8 @@ fn caps_learned_from_rejections_match_the_shared_cases() {
     for case in cases("too_large") {
         let (mut estimates, load) = (Estimates::default(), tokens(&case["load"]));
         let start = Instant::now();
-        estimates.note_rejection(text(case, "detail"), load, start);
+        let number = |field: &str| case[field].as_u64().unwrap();
+        estimates.note_rejection((number("cost"), number("capacity")), load, start);
         let after = |s| estimates.rejected_caps(start + Duration::from_secs(s)).apply(load);
         assert_eq!((after(59), after(61)), (tokens(&case["capped"]), load), "{case}");
     }

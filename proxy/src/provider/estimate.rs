@@ -109,9 +109,9 @@ impl Estimates {
         self.rejected_caps(now).with_limits(&resource.limits).apply(load)
     }
 
-    /// Keeps the capacity that a rejection names, for a resource that cannot be read.
-    pub fn note_rejection(&mut self, detail: &str, load: Tokens, now: Instant) {
-        let caps = self.rejected_caps(now).with_rejection(detail, load);
+    /// Learns from a rejection's cost and capacity, for a resource that cannot be read.
+    pub fn note_rejection(&mut self, excess: (u64, u64), load: Tokens, now: Instant) {
+        let caps = self.rejected_caps(now).with_rejection(excess, load);
         self.rejected = Some((caps, now + REJECTION_KEPT));
     }
 

@@ -32,9 +32,8 @@ pub fn fuzz(input: &[u8]) {
     let (head, body) = input.split_at(end);
     let mut headers: HeaderMap =
         head.split(|byte| *byte == b'\n').filter_map(parse_header).collect();
-    let [provider, host, path, detail, encoding] =
-        ["provider", "host", "path", "detail", "content-encoding"]
-            .map(|name| header(&headers, name).to_owned());
+    let [provider, host, path, encoding] = ["provider", "host", "path", "content-encoding"]
+        .map(|name| header(&headers, name).to_owned());
     let provider = if provider.is_empty() { Provider::detect(&host, &path, "") } else { &provider };
     let plain = decompress(body, &encoding, DECODED_BYTES_MAX);
     let (resource, now) = (resource(), Instant::now());
@@ -46,7 +45,7 @@ pub fn fuzz(input: &[u8]) {
         let request = Request::inspect(Provider::named(provider), true, &url, body);
         let mut estimates = Estimates::default();
         let load = estimates.estimate(&request, &Definition::default(), now);
-        estimates.note_rejection(&detail, load, now);
+        estimates.note_rejection((load.input, body.len() as u64), load, now);
         let load = estimates.estimate(&request, &resource, now);
         Some((request, load))
     };

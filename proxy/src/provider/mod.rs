@@ -196,11 +196,6 @@ impl Provider {
     }
 }
 
-/// Returns true if a resource that prices or counts dimensions has rejected a load of 1.
-pub fn needs_dimensions(detail: &str) -> bool {
-    detail.contains(&DATA.billing.unpriced_load.detail)
-}
-
 /// Returns true if a request only reads, and so needs no price.
 pub fn is_read(method: &str) -> bool {
     DATA.billing.unpriced_load.methods.iter().any(|each| each == method)

@@ -78,7 +78,7 @@ fn text(error: impl std::error::Error) -> String {
 
 /// Removes a commit index that belongs to a later term than the request.
 ///
-/// A leader of release 0.4.0 or earlier can combine an old term's entries with a new term's commit
+/// A faulty leader could combine an old term's entries with a new term's commit
 /// index, if its replication task is descheduled while it loses and regains leadership. A follower
 /// still in the old term would then apply entries that were never committed.
 fn without_later_commit(mut request: AppendEntriesRequest<Types>) -> AppendEntriesRequest<Types> {

@@ -41,11 +41,11 @@ impl Group {
         leader: NodeId,
         commands: &[Command],
     ) -> Vec<Result<Applied, SubmitError>> {
-        let request = ForwardRequest::SubmitAll(commands.to_vec());
-        if self.level() < request.level() {
+        if !commands.iter().all(|command| self.leader_decodes(command)) {
             return join_all(commands.iter().map(|command| self.submit_once(command))).await;
         }
 
+        let request = ForwardRequest::SubmitAll(commands.to_vec());
         let mut results = match self.ask(leader, &request).await {
             Ok(ForwardReply::SubmittedAll(results)) if results.len() == commands.len() => results,
             Ok(_) => vec![Err(SubmitError::UnknownOutcome); commands.len()],

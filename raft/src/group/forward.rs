@@ -13,9 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use ratequeue_codec::{self as codec, schema};
-use ratequeue_limiter::{
-    Command, Grant, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FIRST, LeaseId, LeaseView, NO_CALL, Phase,
-};
+use ratequeue_limiter::{Command, Grant, LEVEL_SERVED_MIN, LeaseId, LeaseView, NO_CALL, Phase};
 use ratequeue_link::CallRefused;
 use serde::{Deserialize, Serialize};
 
@@ -42,20 +40,6 @@ pub(super) enum ForwardRequest {
     DiskPressure,
     /// Decide several commands.
     SubmitAll(Vec<Command>),
-}
-
-impl ForwardRequest {
-    /// Returns the feature level that a node needs to decode this request.
-    pub(super) fn level(&self) -> u32 {
-        match self {
-            Self::Submit(command) => command.level(),
-            Self::ReadIndex => LEVEL_FIRST,
-            Self::ReadLease(_) | Self::DiskPressure => LEVEL_CALLERS,
-            Self::SubmitAll(commands) => {
-                commands.iter().map(Command::level).fold(LEVEL_BATCH, u32::max)
-            }
-        }
-    }
 }
 
 /// The leader's reply.
@@ -169,10 +153,15 @@ impl Group {
         }
     }
 
+    /// Returns false if a leader of the previous release could not decode the command. This node's
+    /// level may be lower than the group's, while it catches up.
+    pub(super) fn leader_decodes(&self, command: &Command) -> bool {
+        command.level() <= self.level().max(LEVEL_SERVED_MIN)
+    }
+
     pub(super) async fn submit_once(&self, command: &Command) -> Result<Applied, SubmitError> {
         match self.leader() {
-            // An older leader could not even decode the command.
-            Some(leader) if leader != self.node() && command.level() > self.level() => {
+            Some(leader) if leader != self.node() && !self.leader_decodes(command) => {
                 Err(SubmitError::FeatureNotEnabled { behind: None })
             }
             // Boxed to keep the leader's future small.
@@ -230,9 +219,6 @@ impl Group {
 
     /// Finds another responsive voter with enough disk space.
     pub(crate) async fn voter_with_room(&self) -> Option<NodeId> {
-        if self.level() < ForwardRequest::DiskPressure.level() {
-            return None;
-        }
         let answering = self.responded_within(self.timing().election_max);
         for voter in self.status().voters.into_keys().filter(|voter| answering.contains(voter)) {
             if voter != self.node()
@@ -424,10 +410,7 @@ impl Group {
             }
         };
 
-        // A node that supports only the first level would not subtract the duration of its call.
-        if self.level() >= LEVEL_CALLERS {
-            reply.for_each_grant(|grant| time_left::rewind(grant, arrived.elapsed()));
-        }
+        reply.for_each_grant(|grant| time_left::rewind(grant, arrived.elapsed()));
 
         // The command may have been decided, so an oversized reply must not look like a rejection.
         // The link would turn it into one.
@@ -501,15 +484,7 @@ impl Group {
         leader: NodeId,
         lease: LeaseId,
     ) -> Result<LeaseRead, SubmitError> {
-        let request = ForwardRequest::ReadLease(lease);
-        if self.level() < request.level() {
-            // An older leader does not know this request.
-            let index = self.read_index_of(leader).await?;
-            self.wait_applied(index).await?;
-            return Ok(self.lease_read(lease));
-        }
-
-        match self.ask(leader, &request).await? {
+        match self.ask(leader, &ForwardRequest::ReadLease(lease)).await? {
             ForwardReply::LeaseRead(result) => match *result {
                 Err(SubmitError::ShuttingDown) => Err(SubmitError::NotLeader { leader: None }),
                 result => result,

@@ -15,6 +15,7 @@ use crate::error::SubmitError;
 use crate::group::handle::Group;
 use crate::group::options::LevelCeiling;
 use crate::group::tick::{TaskSubmitter, wait_to_lead};
+use crate::node::NodeId;
 use crate::propose::level;
 use crate::propose::space::DiskPressure;
 use crate::replica::Replica;
@@ -68,6 +69,15 @@ impl Group {
     #[must_use]
     pub fn is_new(&self) -> bool {
         self.inner.replica.is_new()
+    }
+
+    /// Returns a member that keeps the level below `level`, as far as this node has seen the members.
+    #[must_use]
+    pub fn member_below(&self, level: u32) -> Option<NodeId> {
+        let inner = &*self.inner;
+        let (supported, node) =
+            level::followed_by_all(&inner.raft, &inner.replica, &*inner.transport)?;
+        node.filter(|_| supported < level)
     }
 
     /// Waits on the leader of a new group until it has its initial feature level.

@@ -141,7 +141,7 @@ impl Peers {
         self.shared.call(&itself(node, address), Channel::Call, frame, limit).await
     }
 
-    /// Sets the response to pings. Releases up to 0.5.0 send an empty one, and ignore its content.
+    /// Sets the response to pings.
     pub fn set_pong(&self, pong: Bytes) {
         *self.shared.pong.write() = pong;
     }

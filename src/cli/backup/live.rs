@@ -1,7 +1,6 @@
 //! Copies the groups of a running cluster.
 
 use futures::StreamExt;
-use ratequeue_api::ErrorCode;
 use ratequeue_api::cluster::Role;
 use ratequeue_raft::BackupFrame;
 
@@ -122,8 +121,6 @@ async fn copy(polled: &[NodeReport], group: &str, writer: &mut Writer) -> Result
 enum CopyError {
     #[error("{}", .0.text)]
     Rejected(Failed),
-    #[error("its version cannot be backed up while it runs: stop it, and use --data")]
-    Unsupported,
     #[error("connection lost: {0}")]
     Disconnected(std::io::Error),
     #[error("the response was truncated")]
@@ -136,10 +133,7 @@ enum CopyError {
 
 async fn copy_from(member: &NodeReport, group: &str, writer: &mut Writer) -> Result<(), CopyError> {
     let opened = member.client.copy(group).await;
-    let mut response = opened.map_err(|error| {
-        let is_unsupported = error.code() == Some(ErrorCode::NotFound);
-        if is_unsupported { CopyError::Unsupported } else { CopyError::Rejected(failed(error)) }
-    })?;
+    let mut response = opened.map_err(|error| CopyError::Rejected(failed(error)))?;
     let mut splitter = Splitter::default();
     while let Some(bytes) = response.next().await {
         splitter.push(&bytes.map_err(CopyError::Disconnected)?);

@@ -1,9 +1,7 @@
 //! `ratequeue cluster transfer-leader` and `drain`.
 
 use clap::Args;
-use ratequeue_api::ErrorCode;
 use ratequeue_api::cluster::{DrainRequest, TransferLeaderRequest};
-use ratequeue_limiter::LEVEL_REGIONS;
 
 use super::{NodeReport, Nodes, Target};
 use crate::cli::output::warn;
@@ -57,10 +55,8 @@ impl Drain {
         let region = nodes.region_of(self.id)?;
         let mut to = Vec::new();
 
-        // A node that is down leads nothing, and one of an earlier release has no such route.
-        if let Err(error) = nodes.client(self.id)?.drain(&DrainRequest { node: self.id }).await
-            && error.code() != Some(ErrorCode::NotFound)
-        {
+        // A node that is down leads nothing.
+        if let Err(error) = nodes.client(self.id)?.drain(&DrainRequest { node: self.id }).await {
             warn(&format!("node {} may become a leader again: {error}", self.id));
         }
 
@@ -95,9 +91,8 @@ async fn transfer(nodes: &Nodes, group: &str, from: u64, to: Option<u64>) -> Res
     let request = TransferLeaderRequest { group: group.to_owned(), to };
     let poll = async |leader: &NodeReport| {
         let id = leader.node.id;
-        // From level 7, a leader must be told that the operator wants it to stay.
-        let stays_unasked = leader.group(group).is_some_and(|of| of.feature_level < LEVEL_REGIONS);
-        if to.map_or(id != from, |to| id == to && stays_unasked) {
+        // A leader that the operator has named must be told to stay.
+        if to.is_none() && id != from {
             return Ok(id);
         }
         leader.client.transfer_leader(&request).await.map(|response| response.leader)

@@ -148,7 +148,7 @@ async fn write_rows(source: &mut Source<'_>, to: impl Write, shown: &str) -> Res
         }
         write("\n],\n")?;
     }
-    let region = serde_json::json!(source.has_filter.then_some(source.region));
+    let region = serde_json::json!(source.region);
     write(&format!("\"region\": {region}}}\n"))?;
     output.flush().map_err(unwritable)
 }
@@ -162,8 +162,6 @@ struct Source<'a> {
     has_own_node: bool,
     /// True if the region's only node is still being added, so that the region may never have served.
     is_joining: bool,
-    /// False once a node of an earlier release has rejected `placement`.
-    has_filter: bool,
 }
 
 impl<'a> Source<'a> {
@@ -183,7 +181,6 @@ impl<'a> Source<'a> {
             clients: [&own.unwrap_or(leader).client, &leader.client],
             region,
             has_own_node: own.is_some(),
-            has_filter: true,
         }
     }
 
@@ -214,8 +211,8 @@ impl<'a> Source<'a> {
         let (mut filter, deadline) = (UsageFilter::default(), Instant::now() + PAGE_PATIENCE);
         [filter.period, filter.from, filter.to] =
             [period, "1970-01-01", "9999-12-31"].map(|text| Some(text.to_owned()));
+        filter.placement = Some(self.region.to_owned());
         loop {
-            filter.placement = self.has_filter.then(|| self.region.to_owned());
             let why = match self.clients[0]
                 .usage_page(&filter, PAGE_ITEMS_MAX, cursor.as_deref())
                 .await
@@ -226,17 +223,6 @@ impl<'a> Source<'a> {
                 Ok(page) => {
                     *cursor = page.next_cursor;
                     return Ok(page.items);
-                }
-                Err(error)
-                    if self.has_filter
-                        && error.code() == Some(ErrorCode::BadRequest)
-                        && error.to_string().contains("placement") =>
-                {
-                    warn(
-                        "this node cannot list the usage of one region, so the file has all rows that the API key may read",
-                    );
-                    self.has_filter = false;
-                    continue;
                 }
                 Err(error)
                     if matches!(

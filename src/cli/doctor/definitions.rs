@@ -1,6 +1,6 @@
 //! Reads all definitions, and reports unusable budgets and outdated overrides.
 
-use ratequeue_limiter::{LEVEL_BUDGETS, LEVEL_EDITS};
+use ratequeue_limiter::{LEVEL_EDITS, LEVEL_SERVED_MIN};
 
 use super::finding::Finding;
 use super::overrides;
@@ -11,11 +11,11 @@ use crate::cli::resource::inventory::Definitions;
 
 /// Returns a warning for each of them.
 pub async fn findings(polled: &[NodeReport], access: &Access) -> Vec<Finding> {
-    let supports_budgets = |node: &&NodeReport| {
+    let serves = |node: &&NodeReport| {
         let group = node.own_group();
-        group.is_some_and(|group| group.leader.is_some() && group.feature_level >= LEVEL_BUDGETS)
+        group.is_some_and(|group| group.leader.is_some() && group.feature_level >= LEVEL_SERVED_MIN)
     };
-    let Some(node) = polled.iter().find(supports_budgets) else { return Vec::new() };
+    let Some(node) = polled.iter().find(serves) else { return Vec::new() };
     let mut groups = polled.iter().filter_map(NodeReport::own_group);
     let can_follow = groups.all(|group| group.feature_level >= LEVEL_EDITS);
     check(&node.node.http, access, can_follow).await.unwrap_or_else(|why| {

@@ -31,7 +31,7 @@ pub struct NodeProbe {
     pub view: Result<ClusterView, PollError>,
     /// Its own report, and its view of its peers.
     pub seen: Result<NodesView, NoReport>,
-    /// `None` if it did not respond, or runs release 0.5.0 or earlier.
+    /// `None` if it did not respond.
     pub health: Option<NodeHealth>,
     /// Its warnings about bounds and expiries in the cluster.
     pub notices: Vec<Notice>,
@@ -46,8 +46,6 @@ pub enum NoReport {
     Unreachable,
     /// The API key lacks the permission.
     Forbidden,
-    /// The node's release has no reports.
-    Unsupported,
     Failed(String),
 }
 
@@ -55,7 +53,6 @@ impl NoReport {
     pub fn of(error: &ClientError) -> Self {
         match error.code() {
             Some(ErrorCode::Forbidden) => Self::Forbidden,
-            Some(ErrorCode::NotFound) => Self::Unsupported,
             _ => Self::Failed(error.to_string()),
         }
     }
@@ -71,12 +68,10 @@ impl NodeProbe {
         self.health.as_ref().is_some_and(|health| cause.is_among(&health.problems))
     }
 
-    /// Returns true if this node has failed to reach another one over the peer link. A node whose
-    /// release has no reports fails that request even over a working link.
+    /// Returns true if this node has failed to reach another one over the peer link.
     fn misses(&self, other: &Self) -> bool {
         let mut standings = self.seen.iter().flat_map(|seen| &seen.items);
-        other.seen != Err(NoReport::Unsupported)
-            && standings.any(|standing| standing.node == other.node.id && !standing.reachable)
+        standings.any(|standing| standing.node == other.node.id && !standing.reachable)
     }
 
     /// Returns the node's own report.
@@ -114,7 +109,7 @@ pub fn findings(probes: &[NodeProbe]) -> Vec<Finding> {
         .collect();
     let checks = [
         ("links", links(probes), "all running nodes reach each other"),
-        ("versions", versions(probes, &reports), "all nodes run the same version"),
+        ("versions", versions(&reports), "all nodes run the same version"),
         ("disks", disks(probes), "fast, with enough free space"),
         ("open files", files(&reports), "well below the limit"),
         ("clocks", clocks(probes), "in sync"),
@@ -148,7 +143,6 @@ fn skipped(probes: &[NodeProbe], checks: &[&str]) -> Vec<Finding> {
             NoReport::Forbidden => {
                 ("the API key lacks permission", "use a key that also has the `read` scope")
             }
-            NoReport::Unsupported => ("their version has no reports", "upgrade them"),
             NoReport::Failed(error) => (error.as_str(), "retry, or check their logs"),
         };
         let text = format!("could not check {} on nodes {ids:?}: {why}", checks.join(", "));
@@ -315,11 +309,9 @@ fn groups(states: &BTreeMap<&str, GroupState<'_>>, probes: &[NodeProbe]) -> Vec<
 
 /// Finds nodes that respond to this command but reach each other badly or not at all.
 fn links(probes: &[NodeProbe]) -> Vec<Finding> {
-    // A node whose release has no reports fails the request for one, even over a working link.
     let responds = |id: u64| {
-        let supports_reports = |other: &NodeProbe| other.seen != Err(NoReport::Unsupported);
         let mut same = probes.iter().filter(|other| other.node.id == id);
-        same.any(|other| other.view.is_ok() && !other.is_empty() && supports_reports(other))
+        same.any(|other| other.view.is_ok() && !other.is_empty())
     };
     let mut found = unhealthy(probes, "links");
     let views =
@@ -341,13 +333,10 @@ fn links(probes: &[NodeProbe]) -> Vec<Finding> {
     found
 }
 
-fn versions(probes: &[NodeProbe], reports: &[(u64, &NodeReport)]) -> Vec<Finding> {
+fn versions(reports: &[(u64, &NodeReport)]) -> Vec<Finding> {
     let mut running: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for (id, report) in reports {
         running.entry(&report.version).or_default().push(*id);
-    }
-    for probe in probes.iter().filter(|probe| probe.seen == Err(NoReport::Unsupported)) {
-        running.entry("an earlier version").or_default().push(probe.node.id);
     }
     if running.len() < 2 {
         return Vec::new();

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::distant::Grants;
 use super::faults::fault;
 use super::finding::{Finding, Verdict};
-use super::findings::{NoReport, NodeProbe, findings};
+use super::findings::{NodeProbe, findings};
 use super::voters;
 use crate::cli::cluster::PollError;
 use crate::node::health::Cause;
@@ -193,17 +193,6 @@ fn a_lost_region_is_removed_rather_than_replaced() {
         nodes[2].view = Err(PollError::TimedOut);
     });
     assert!(lost.contains("remove-node --id 3") && !lost.contains("replace-node"), "{lost}");
-}
-
-#[test]
-fn a_node_without_reports_counts_as_an_earlier_version_and_not_as_a_broken_link() {
-    let mixed = problems_after(|nodes| {
-        // Node 3 is too old to give reports, so node 1 lists it as unreachable.
-        nodes[2].seen = Err(NoReport::Unsupported);
-        nodes[0].seen.as_mut().unwrap().items[2].reachable = false;
-    });
-    assert!(mixed.contains("1.0.0 on [1, 2], an earlier version on [3]"), "{mixed}");
-    assert!(mixed.contains("certificates on nodes [3]") && !mixed.contains("BAD"), "{mixed}");
 }
 
 #[test]

@@ -1,10 +1,9 @@
 //! `ratequeue resource create`, and the steps that `template create` shares with it.
 
 use clap::Args;
-use ratequeue_api::{ErrorCode, Resource};
+use ratequeue_api::ErrorCode;
 
 use super::definition::Definition;
-use super::fallback::Fallback;
 use super::impact::Impact;
 use super::regions::Regions;
 use super::target::{EditFlags, Target};
@@ -67,19 +66,13 @@ impl Creation {
     pub async fn run(&self, target: Target<'_>, pattern: Option<&str>) -> Result<Exit, Failed> {
         let (name, key, config) = (target.name(), target.key(pattern), self.definition.config()?);
         let client = self.server.client()?;
-        let fallback = Fallback::prepare(&client, [&config]).await.map_err(failed)?;
         let regions = Regions::fetch(&client, [&config]).await.map_err(failed)?;
         let impact = Impact::with_templates(&client).await;
         let mut options = self.flags.options();
         options.create_only = true;
-        let create = async |config: &Resource| {
-            // A put with limits inherits no queue settings.
-            let body = wait::extended(config, || false);
-            let created = target.put(&client, pattern, &body, options).await?;
-            let fields = regions.created(pattern, &body, &created.placement);
-            Ok((created, fields))
-        };
-        let (created, fields) = fallback.send(name, &config, create).await.map_err(|error| {
+        // A put with limits inherits no queue settings.
+        let body = wait::extended(&config, || false);
+        let created = target.put(&client, pattern, &body, options).await.map_err(|error| {
             if error.code() != Some(ErrorCode::VersionConflict) {
                 return failed(error);
             }
@@ -92,6 +85,7 @@ impl Creation {
         if self.json {
             print(&target.json(&created));
         } else {
+            let fields = regions.created(pattern, &body, &created.placement);
             print_changes(name, &self.flags.outcome("created"), &fields);
         }
         own::warn_if_plan_is_hidden(&client, &created).await;

@@ -121,7 +121,7 @@ pub struct Definition {
     fail_fast: bool,
     /// Region that serves the resource, or `global`. Required in a cluster of several regions,
     /// except under a template or with a plan
-    #[arg(long, visible_alias = "region", value_name = "REGION")]
+    #[arg(long, value_name = "REGION")]
     placement: Option<String>,
     /// Let the resources of every region use this global budget, each through a copy in its region
     #[arg(long)]

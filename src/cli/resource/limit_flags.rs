@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::definition::{
     NEEDS_CALENDAR, parse_calendar, parse_load_rate, parse_rate, preset_names, quota,
 };
-use super::presets::{self, Older};
+use super::presets::{self, Plain};
 use super::{spend, view, wait};
 use crate::cli::output::warn;
 use crate::exit::{Exit, Failed};
@@ -169,7 +169,7 @@ impl LimitFlags {
             presets::build(preset, &BTreeMap::from([(name, quota)])).map_err(usage_error)?;
         // A preset's large bursts are safe only under a pace.
         if !view::is_adaptive(resource)
-            && let Some(Older::Definition(plain)) = presets::older(&config)
+            && let Some(Plain::Definition(plain)) = presets::plain(&config)
         {
             config = *plain;
         }

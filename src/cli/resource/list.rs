@@ -24,7 +24,7 @@ pub struct List {
     #[command(flatten)]
     filter: Filter,
     /// Show only resources of this region, or `global`
-    #[arg(long, visible_alias = "region", value_name = "REGION")]
+    #[arg(long, value_name = "REGION")]
     placement: Option<String>,
     /// Print JSON that `resource apply` accepts. Without --prefix and --template, the templates and
     /// plans follow the resources

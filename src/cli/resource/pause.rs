@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
+use ratequeue_api::ResourceView;
 use ratequeue_api::client::ClientError;
-use ratequeue_api::{ErrorCode, ResourceView};
 
 use super::instance::MayCreate;
 use crate::cli::completions::resource_names;
@@ -70,13 +70,7 @@ impl Resume {
 
 impl Target {
     fn print(&self, result: Result<ResourceView, ClientError>) -> Result<Exit, Failed> {
-        let resource = result.map_err(|error| match error.code() {
-            Some(ErrorCode::NotFound) => Failed::new(
-                Exit::Refused,
-                "this server cannot pause resources: it needs version 0.2",
-            ),
-            _ => failed(error),
-        })?;
+        let resource = result.map_err(failed)?;
         if self.json {
             print(&json(&resource));
         } else {

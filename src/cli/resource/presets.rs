@@ -1,5 +1,5 @@
 //! Provider presets, shared with the SDKs and the dashboard. `sdk/conformance/presets.md`
-//! specifies their expansion and their fallback.
+//! specifies their expansion and their plain form.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -21,22 +21,22 @@ pub struct Preset {
     pub description: String,
     limits: BTreeMap<String, Shape>,
     settings: Map<String, Value>,
-    fallback: Differences,
+    plain: Differences,
 }
 
-/// The values in which the definition of 0.2.0 differs, apart from not being adaptive.
+/// The values in which the plain form differs, apart from not being adaptive.
 #[derive(Debug, Deserialize)]
 struct Differences {
     burst_ms: BTreeMap<String, u64>,
     headroom_percent: u64,
 }
 
-/// The form of an adaptive preset that 0.2.0 accepts.
+/// The form of a preset that is safe without a pace.
 #[derive(Debug)]
-pub enum Older {
+pub enum Plain {
     Definition(Box<Resource>),
     /// The preset has no quotas, and so no such form.
-    NeedsUpgrade,
+    NeedsPace,
 }
 
 /// A limit without its quota.
@@ -95,8 +95,8 @@ pub fn resembles(resource: &ResourceView) -> bool {
     super::view::is_adaptive(resource) && resource.limits.keys().any(is_presets)
 }
 
-/// Returns the older form of a definition, or `None` if it is not an adaptive preset.
-pub fn older(config: &Resource) -> Option<Older> {
+/// Returns the plain form of a definition, or `None` if it is not an adaptive preset.
+pub fn plain(config: &Resource) -> Option<Plain> {
     if config.feedback.adaptive != Some(true) {
         return None;
     }
@@ -104,42 +104,23 @@ pub fn older(config: &Resource) -> Option<Older> {
         .values()
         .map(|preset| (preset, preset.matching(config)))
         .filter(|(_, matching)| !matching.is_empty())
-        .max_by_key(|(preset, matching)| (matching.len(), preset.fallback.headroom_percent))?;
+        .max_by_key(|(preset, matching)| (matching.len(), preset.plain.headroom_percent))?;
     if matching.iter().all(|(_, limit)| limit.quota >= OPEN_QUOTA) {
-        return Some(Older::NeedsUpgrade);
+        return Some(Plain::NeedsPace);
     }
 
-    let mut older = config.clone();
-    older.feedback.adaptive = None;
-    older.usage_days.take_if(|days| preset.usage_days() == Some(*days));
+    let mut plain = config.clone();
+    plain.feedback.adaptive = None;
+    plain.usage_days.take_if(|days| preset.usage_days() == Some(*days));
     for (name, limit) in matching {
         let burst = preset.burst(name, limit.quota, false).or(limit.burst);
-        older.limits.entry(name.clone()).and_modify(|limit| limit.burst = burst);
+        plain.limits.entry(name.clone()).and_modify(|limit| limit.burst = burst);
     }
     let headroom = preset.settings.get("feedback")?.get("headroom_percent")?.as_u64();
-    if older.feedback.headroom_percent == headroom {
-        older.feedback.headroom_percent = Some(preset.fallback.headroom_percent);
+    if plain.feedback.headroom_percent == headroom {
+        plain.feedback.headroom_percent = Some(preset.plain.headroom_percent);
     }
-    Some(Older::Definition(Box::new(older)))
-}
-
-/// Returns the older form of a preset whose pace a file has turned off, or `None` for any other
-/// definition.
-pub fn older_unpaced(config: &Resource) -> Option<Older> {
-    let days = config.usage_days.filter(|_| config.feedback.adaptive != Some(true))?;
-    let is_source = |preset: &Preset| {
-        let has_burst = |(name, limit): (&String, &Limit)| {
-            preset.limits.contains_key(name)
-                && limit.burst.is_some()
-                && limit.burst == preset.burst(name, limit.quota, false)
-        };
-        preset.usage_days() == Some(days) && config.limits.iter().any(has_burst)
-    };
-    PRESETS.values().any(is_source).then(|| {
-        let mut older = config.clone();
-        older.usage_days = None;
-        Older::Definition(Box::new(older))
-    })
+    Some(Plain::Definition(Box::new(plain)))
 }
 
 /// Returns the burst for a new quota or a new `feedback.adaptive`, if the limit still has the burst
@@ -169,11 +150,11 @@ impl Preset {
         self.settings.get("usage_days")?.as_u64()
     }
 
-    /// Returns the burst of a token bucket in the adaptive definition, or in that of 0.2.0.
+    /// Returns the burst of a token bucket in the adaptive definition, or in the plain one.
     fn burst(&self, limit: &str, quota: u64, adaptive: bool) -> Option<u64> {
         let shape = self.limits.get(limit)?;
-        let older = self.fallback.burst_ms.get(limit).copied();
-        shape.burst(quota, if adaptive { shape.burst_ms } else { older })
+        let plain = self.plain.burst_ms.get(limit).copied();
+        shape.burst(quota, if adaptive { shape.burst_ms } else { plain })
     }
 
     /// Returns the limits of a definition that have the fields that this preset gives them.
@@ -224,15 +205,15 @@ mod tests {
     }
 
     #[test]
-    fn matches_the_shared_fallback_cases() {
+    fn matches_the_shared_plain_cases() {
         let file: Value = serde_json::from_str(CASES).unwrap();
-        for case in file["fallback_cases"].as_array().unwrap() {
+        for case in file["plain_cases"].as_array().unwrap() {
             let config = Resource::deserialize(&case["resource"]).unwrap();
-            let fallback = older(&config).map(|older| match older {
-                Older::Definition(config) => json!(config),
-                Older::NeedsUpgrade => json!("needs_upgrade"),
+            let form = plain(&config).map(|plain| match plain {
+                Plain::Definition(config) => json!(config),
+                Plain::NeedsPace => json!("needs_pace"),
             });
-            assert_eq!(json!(fallback), case["fallback"], "{}", case["name"]);
+            assert_eq!(json!(form), case["plain"], "{}", case["name"]);
         }
     }
 }

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::definition::{Definition, NEEDS_CALENDAR};
 use super::doubts::Doubt;
-use super::presets::{self, Older};
+use super::presets::{self, Plain};
 use super::spend::NEEDS_BUDGET;
 use crate::cli::names::name_of;
 use crate::document::amounts::{self, at};
@@ -177,13 +177,13 @@ fn build(flags: &Definition, value: &Value) -> Result<Resource, String> {
         value.pointer(pointer).and_then(|it| it.as_bool().or_else(|| it.as_str()?.parse().ok()))
     };
     let is_off = |pointer| switch(pointer) == Some(false);
-    match presets::older(&config).filter(|_| is_off("/adaptive") || is_off("/feedback/adaptive")) {
+    match presets::plain(&config).filter(|_| is_off("/adaptive") || is_off("/feedback/adaptive")) {
         None => {}
-        Some(Older::Definition(mut plain)) => {
+        Some(Plain::Definition(mut plain)) => {
             plain.usage_days = config.usage_days;
             config = *plain;
         }
-        Some(Older::NeedsUpgrade) => {
+        Some(Plain::NeedsPace) => {
             return Err("a preset without quotas must be adaptive".to_owned());
         }
     }

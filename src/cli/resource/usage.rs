@@ -1,7 +1,6 @@
 //! `ratequeue resource usage` and `set-usage`.
 
 use clap::Args;
-use ratequeue_api::ErrorCode;
 use ratequeue_api::client::ClientError;
 use ratequeue_api::usage::{self, LaneLimit, LaneLimits, UsageUpdate};
 use ratequeue_input::{money, number};
@@ -126,13 +125,7 @@ impl Target {
         lane: Option<&str>,
         result: Result<usage::Usage, ClientError>,
     ) -> Result<Exit, Failed> {
-        let usage = result.map_err(|error| match error.code() {
-            Some(ErrorCode::NotFound) => Failed::new(
-                Exit::Refused,
-                "this server cannot read or set usage: it needs version 0.3",
-            ),
-            _ => failed(error),
-        })?;
+        let usage = result.map_err(failed)?;
         if self.json {
             print(&json(&usage));
             return Ok(Exit::Done);

@@ -3,11 +3,11 @@
 mod stats;
 
 use clap::{Args, Subcommand};
-use ratequeue_api::client::{Client, ClientError};
+use ratequeue_api::client::Client;
 use ratequeue_api::template::TemplateView;
 
 use super::completions::template_names;
-use super::messages::failed_or_unsupported;
+use super::failed;
 use super::output::{Failures, cell, json, note, print, table};
 use super::resource::create::Creation;
 use super::resource::impact::Impact;
@@ -121,10 +121,6 @@ impl Template {
             Self::Delete(delete) => delete.run().await,
         }
     }
-}
-
-fn failed(error: ClientError) -> Failed {
-    failed_or_unsupported(error, "templates")
 }
 
 /// Reads a template that must exist.

@@ -1,7 +1,6 @@
 //! `ratequeue template stats`.
 
 use clap::Args;
-use ratequeue_api::ErrorCode;
 use ratequeue_api::caps::PAGE_ITEMS_MAX;
 use ratequeue_api::template::{InstanceStats, TemplateStats};
 
@@ -38,13 +37,7 @@ pub struct Stats {
 impl Stats {
     pub async fn run(self) -> Result<Exit, Failed> {
         let stats = self.server.client()?.template_stats(&self.name, self.limit).await;
-        let stats = stats.map_err(|error| match error.code() {
-            Some(ErrorCode::NotFound) => Failed::new(
-                Exit::Refused,
-                "this server cannot rank the instances of a template: it needs version 0.7",
-            ),
-            _ => failed(error),
-        })?;
+        let stats = stats.map_err(failed)?;
         print(&if self.json { json(&stats) } else { describe(&stats) });
         Ok(Exit::Done)
     }

@@ -2,9 +2,9 @@
 
 use clap::Args;
 use futures::future::join_all;
+use ratequeue_api::ResourceView;
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::daily::{UsageDeletion, UsageFilter};
-use ratequeue_api::{ErrorCode, ResourceView};
 use ratequeue_input::money;
 
 use crate::cli::names::{lane_or_text, prefix_of};
@@ -104,10 +104,6 @@ async fn in_each(
             Ok(sum) => {
                 places.push(place);
                 sums.push(sum);
-            }
-            Err(error) if error.code() == Some(ErrorCode::MethodNotAllowed) => {
-                let text = "this server cannot delete usage: it needs version 0.5";
-                return Err(Failed::new(Exit::Refused, text));
             }
             Err(error @ ClientError::Configuration(_)) => return Err(failed(error)),
             Err(ClientError::Problem(problem)) if problem.status < 500 => {

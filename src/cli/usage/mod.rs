@@ -5,9 +5,8 @@ mod gaps;
 mod report;
 
 use clap::{Args, Subcommand};
-use ratequeue_api::ErrorCode;
 use ratequeue_api::caps::PAGE_ITEMS_MAX;
-use ratequeue_api::client::{Client, ClientError};
+use ratequeue_api::client::Client;
 use ratequeue_api::daily::UsageFilter;
 
 use self::gaps::Gaps;
@@ -49,7 +48,7 @@ pub struct Usage {
     #[arg(long, value_parser = lane_or_text, value_name = "NAME")]
     lane: Option<String>,
     /// Show only the resources of this region, or of `global`
-    #[arg(long, alias = "region", value_name = "REGION")]
+    #[arg(long, value_name = "REGION")]
     placement: Option<String>,
     /// First day, or month [default: the start of the current month, or of an earlier one in --to]
     #[arg(long, value_name = "YYYY-MM[-DD]")]
@@ -99,13 +98,7 @@ impl Usage {
         let (mut cursor, mut gaps) = (None, Gaps::default());
         loop {
             let page = pages.usage_page(&filter, PAGE_ITEMS_MAX, cursor.as_deref()).await;
-            if cursor.is_none()
-                && page.as_ref().is_err_and(lacks_months)
-                && filter.period.take().is_some()
-            {
-                continue;
-            }
-            let page = page.map_err(failed_or_too_old)?;
+            let page = page.map_err(failed)?;
             page.items.iter().for_each(|row| report.add(row));
             gaps.add(&page);
             cursor = page.next_cursor;
@@ -178,18 +171,6 @@ async fn worldwide_budgets(client: &Client, lane: &str) -> String {
         }
     }
     text
-}
-
-/// Returns true if the server is older than 0.4.0, and has only daily rows.
-fn lacks_months(error: &ClientError) -> bool {
-    error.code() == Some(ErrorCode::BadRequest) && error.to_string().contains("period")
-}
-
-fn failed_or_too_old(error: ClientError) -> Failed {
-    if error.code() != Some(ErrorCode::NotFound) {
-        return failed(error);
-    }
-    Failed::new(Exit::Refused, "this server has no daily usage: it needs version 0.3")
 }
 
 #[cfg(test)]

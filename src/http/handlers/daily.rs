@@ -154,9 +154,9 @@ fn warning(UsageGap { cause, from, to }: UsageGap) -> String {
         GapCause::MonthsExpired => "monthly rows have expired after 13 months",
         GapCause::MonthsFull => "the monthly table was full, so new rows went to (other)",
         GapCause::BeforeMonths => {
-            "months include usage from before the upgrade to 0.4.0 only if it still had daily rows"
+            "months include usage from before feature level 6 only if it still had daily rows"
         }
-        GapCause::MonthsPending => "monthly rows are available shortly after all nodes run 0.4.0",
+        GapCause::MonthsPending => "monthly rows are available shortly after an upgrade",
     };
     format!("usage from {} to {} may be incomplete: {why}", days::format(from), days::format(to))
 }

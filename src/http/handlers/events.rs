@@ -26,9 +26,7 @@ use tokio::time::timeout;
 use crate::http::extract::QueryParams;
 use crate::http::problem::Failure;
 use crate::node::peer_calls::PublishedEvent;
-use crate::service::{
-    Caller, EventCursor, EventQuery, EventStream, Service, StreamItem, original_kinds,
-};
+use crate::service::{Caller, EventCursor, EventQuery, EventStream, Service, StreamItem};
 
 pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// Idle time after which a stream sends a comment.
@@ -75,14 +73,9 @@ pub async fn events(
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
-    let mut kinds = list(params.kinds.as_deref())?;
-    if kinds.is_empty() && !headers.contains_key(header::USER_AGENT) {
-        // The Rust client and CLI of version 0.1 send no User-Agent and fail on an unknown kind.
-        kinds = original_kinds();
-    }
     let query = EventQuery {
         resources: resource_names(params.resource.as_deref())?,
-        kinds,
+        kinds: list(params.kinds.as_deref())?,
         region: params.region,
         resume: resume(&headers)?,
         caller: caller.map(|Extension(caller)| caller).unwrap_or_default(),

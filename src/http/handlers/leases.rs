@@ -107,10 +107,6 @@ pub fn release_item(
     let (used, feedback) = convert::report(body)?;
     let release =
         Release { lease: lease.id, used, feedback, billed, counted, counted_window_ms, basis };
-    // An older group never sees the basis, so it cannot check this.
-    if basis.is_unused() {
-        release.validate()?;
-    }
     Ok(ReleaseItem { group: lease.group, release, context })
 }
 

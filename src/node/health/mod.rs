@@ -46,7 +46,7 @@ pub struct Health {
 #[derive(Debug, Default)]
 struct Peer {
     pings: Pings,
-    /// The last vitals and their time of arrival. A node of release 0.5.0 or earlier sends none.
+    /// The last vitals and their time of arrival.
     report: Option<(Vitals, Instant)>,
 }
 

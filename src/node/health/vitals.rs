@@ -40,7 +40,7 @@ pub struct Vitals {
     pub without_majority: BTreeMap<String, u64>,
     /// It has lately given up a leadership because it was slow.
     pub was_slow: bool,
-    /// It is shutting down, and is not ready. Release 0.6.0 neither sends nor reads this.
+    /// It is shutting down, and is not ready.
     pub is_stopping: bool,
     pub problems: Vec<HealthProblem>,
     /// The notices about its certificates and, if it leads its region, about that group's bounds.

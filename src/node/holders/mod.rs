@@ -102,10 +102,6 @@ impl Holders {
             let is_retry = request.is_keyed && self.is_unsettled(request.acquire);
             return Err(if is_retry { Miss::Unsettled } else { Miss::Ineligible });
         }
-        // The log would reject every report with this grant.
-        if request.acquire.level_of_names() > state.feature_level() {
-            return Err(Miss::Ineligible);
-        }
         let Some(slot) = self.slot(&request.acquire.resource) else {
             self.crowded_out.fetch_add(1, Ordering::Relaxed);
             self.requested.notify_one();

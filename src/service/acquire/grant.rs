@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ratequeue_limiter::{Acquire, LEVEL_FIRST, LeaseState, LeaseView, Phase, Refusal, Reply};
+use ratequeue_limiter::{Acquire, LeaseState, LeaseView, Phase, Refusal, Reply};
 use ratequeue_raft::{Group, SubmitError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
@@ -112,15 +112,7 @@ impl Service {
         item: &AcquireItem,
         guard: &mut DisconnectGuard,
     ) -> Result<(LeaseView, u64), ServiceError> {
-        let mut applied = match guard.decision().await {
-            // Clients treat a 503 as an outage, which could switch the limit off for this tenant.
-            Err(SubmitError::FeatureNotEnabled { .. })
-                if item.acquire.level_of_names() > LEVEL_FIRST =>
-            {
-                return Err(Cause::EncodedName.into());
-            }
-            decision => decision?,
-        };
+        let mut applied = guard.decision().await?;
         // This node may have learned of the budget only after it built the command.
         let (member, group) = (self.node.joined_member()?, guard.group.clone());
         if missing_copy(member, &group, &applied).is_some() {

@@ -95,7 +95,7 @@ impl Service {
             match submitted {
                 Submitted::Granted(pending) => return pending,
                 Submitted::Rejected(guard) => (Some(guard), true),
-                Submitted::Unfinished(guard) => (guard, false),
+                Submitted::Unfinished(guard) => (Some(guard), false),
             }
         };
         if is_rejected {
@@ -162,11 +162,11 @@ impl Service {
         for (at, submitted) in decided {
             let finish = |guard| {
                 let item = items.get(at)?;
-                Some(Box::pin(async move { (at, self.await_grant(item, guard).await) }))
+                Some(Box::pin(async move { (at, self.await_grant(item, Some(guard)).await) }))
             };
             match submitted {
                 Submitted::Granted(pending) => done.push((at, pending)),
-                Submitted::Rejected(guard) => rejected.extend(finish(Some(guard))),
+                Submitted::Rejected(guard) => rejected.extend(finish(guard)),
                 Submitted::Unfinished(guard) => unfinished.extend(finish(guard)),
             }
         }

@@ -35,8 +35,8 @@ pub enum Submitted {
     Granted(PendingItem),
     /// The guard holds a rejection.
     Rejected(DisconnectGuard),
-    /// The guard holds any other decision. Without a guard, the item must be submitted again.
-    Unfinished(Option<DisconnectGuard>),
+    /// The guard holds any other decision.
+    Unfinished(DisconnectGuard),
 }
 
 /// An item of a batch whose command is in flight.
@@ -114,10 +114,6 @@ impl InFlight {
     /// Takes the decision on the command, and returns the result with the item's position.
     pub fn on_decision(self, decision: Decision, as_of: Instant) -> (usize, Submitted) {
         let Self { at, mut guard } = self;
-        // On its own, the item falls back to a command of an older feature level.
-        if matches!(decision, Err(SubmitError::FeatureNotEnabled { .. })) {
-            return (at, Submitted::Unfinished(None));
-        }
         guard.watch(&decision);
         (at, Submitted::new(guard, decision, as_of))
     }
@@ -139,7 +135,7 @@ impl Submitted {
                 if let Ok(Applied { outcome: Ok(Reply::Acquired(view)), .. }) = &mut decision {
                     age(view, as_of);
                 }
-                Self::Unfinished(Some(guard.with_decision(decision)))
+                Self::Unfinished(guard.with_decision(decision))
             }
         }
     }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use futures::stream::{self, BoxStream, SelectAll};
 use futures::{Stream, StreamExt};
 use ratequeue_api::event::{EventKind, EventsGap, EventsLagged, EventsReady};
-use ratequeue_limiter::{Action, LEVEL_FEEDBACK, LEVEL_PACE, ResourceName};
+use ratequeue_limiter::{Action, ResourceName};
 use ratequeue_raft::EventsError;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Duration, Instant, timeout_at};
@@ -104,20 +104,11 @@ impl Service {
             return Ok(page);
         }
 
-        let mut filter = call.filter;
-        if filter.kinds.is_empty() && member.global.level() < LEVEL_FEEDBACK {
-            // The asking node may be too old to decode the newer kinds.
-            filter.kinds = original_kinds();
-        } else if filter.kinds.is_empty() && member.global.level() < LEVEL_PACE {
-            filter.kinds =
-                EventKind::ALL.iter().copied().filter(|kind| *kind < EventKind::Paced).collect();
-        }
-
         // A page that is not full means that the journal is exhausted, so that the reader may rest.
         let until = Instant::now() + Duration::from_millis(call.hold_ms);
         while page.events.is_empty() || page.events.len() < EVENTS_AT_ONCE && !reader.is_at_end() {
             match timeout_at(until, reader.next(EVENTS_AT_ONCE)).await {
-                Ok(Ok(batches)) => page.events.extend(publish::all(group, &batches, &filter)),
+                Ok(Ok(batches)) => page.events.extend(publish::all(group, &batches, &call.filter)),
                 Ok(Err(EventsError::Gap(gap))) => {
                     page.gap = Some(gap.first_index);
                     break;
@@ -129,11 +120,6 @@ impl Service {
         page.after = reader.position();
         Ok(page)
     }
-}
-
-/// Returns the event kinds that version 0.1 knows.
-pub fn original_kinds() -> BTreeSet<EventKind> {
-    EventKind::ALL.iter().copied().filter(|kind| *kind < EventKind::Paused).collect()
 }
 
 /// Returns the groups that a stream must read.

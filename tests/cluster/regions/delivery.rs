@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::{AP, EU, US, local_regions};
-use crate::cluster::{Cluster, assert_success};
+use crate::cluster::Cluster;
 use crate::harness::{concurrency, eventually, rate};
 use crate::machine_lock::MachineLock;
 
@@ -99,35 +99,4 @@ async fn grants_delayed_by_a_suspended_follower_are_not_delivered_in_a_burst() {
     for sixteen in delivered.windows(16) {
         assert!(sixteen[15] - sixteen[0] > Duration::from_millis(400), "{delivered:?}");
     }
-}
-
-#[tokio::test]
-async fn below_level_4_a_lease_is_still_renewed_and_released() {
-    let _machine = MachineLock::shared();
-    let mut cluster = Cluster::configured(3);
-    cluster.node_mut(3).level_max = Some(3);
-    cluster.start().await;
-    cluster.init().await;
-    assert_success(&cluster.cli(&["transfer-leader", "--to", "3"]).await);
-    let client = cluster.at(1);
-    client.create("r", rate(1000, 3_600_000)).await;
-    let mut ids = Vec::new();
-    for _ in 0..3 {
-        ids.push(client.granted("r", json!({"load": 10})).await.id());
-    }
-
-    // Pauses, usage in an extend and 429 reports need level 4. A request that also renews or
-    // releases a lease succeeds with a warning.
-    client.post("/v1/resources/r/pause", json!({})).await.problem(503, "feature-not-enabled");
-    client.extend(&ids[0], json!({"used": 20})).await.problem(503, "feature-not-enabled");
-    let renewed = client.extend(&ids[0], json!({"used": 20, "ttl_ms": 9000})).await;
-    assert!(renewed.is(200).text.contains("feature level 4"), "{}", renewed.text);
-
-    let path = format!("/v1/leases/{}/release", ids[0]);
-    let released = client.post(&path, json!({"used": 4, "outcome": "throttled"})).await;
-    assert_eq!(released.is(200).body["refunded"], json!({"tpm": 6}));
-    let items = json!([{"id": ids[1], "outcome": "throttled"}, {"id": ids[2], "outcome": "ok"}]);
-    let items = &client.post("/v1/release:batch", json!({"items": items})).await.body["items"];
-    assert_eq!((&items[0]["state"], &items[1]["state"]), (&json!("released"), &json!("released")));
-    assert!(items[0]["warnings"].is_array() && items[1]["warnings"].is_null(), "{items}");
 }

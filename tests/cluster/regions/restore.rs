@@ -232,21 +232,6 @@ async fn a_restore_stops_rather_than_drop_a_template_and_lists_those_that_return
 }
 
 #[tokio::test]
-async fn a_cluster_below_the_feature_level_needs_the_whole_restore() {
-    let _machine = MachineLock::shared();
-    let mut cluster = Cluster::configured_in(&[(EU, 1), (US, 1), (AP, 1)]);
-    cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
-    cluster.write();
-    cluster.members.values_mut().for_each(|member| member.level_max = Some(8));
-    cluster.start().await;
-    assert_success(&cluster.cli(&["init"]).await);
-    let backup = back_up(&cluster).await;
-    cluster.configure_node_in(EU, NEW);
-    let expected = ["needs feature level 9", "at level 8", "stop all nodes"];
-    assert_failure(&prepare(&cluster, &backup).await, 1, &expected);
-}
-
-#[tokio::test]
 async fn a_cluster_of_two_regions_needs_the_whole_restore() {
     let _machine = MachineLock::shared();
     let mut cluster = local_regions(&[(EU, 1), (US, 1)]).await;

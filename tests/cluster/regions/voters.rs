@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::{AP, REGIONS, US, nine_nodes};
-use crate::cluster::{Cluster, GLOBAL, assert_success};
+use super::{AP, US, nine_nodes};
+use crate::cluster::{GLOBAL, assert_success};
 use crate::harness::{eventually, rate};
 use crate::machine_lock::MachineLock;
 use crate::voters::{advises_rebalance, voters};
@@ -31,29 +31,4 @@ async fn a_new_cluster_survives_the_loss_of_a_node_and_then_of_another_region() 
     }
     assert_success(&cluster.cli(&["replace-node", "--id", "4", "--with", "10"]).await);
     assert_eq!(voters(&cluster).await, json!([1, 2, 3, 5, 6, 7, 8, 9, 10]));
-}
-
-#[tokio::test]
-async fn a_cluster_that_was_bootstrapped_with_an_older_node_keeps_its_voters_until_a_rebalance() {
-    let _machine = MachineLock::shared();
-    let mut cluster = Cluster::configured_in(&REGIONS.map(|region| (region, 3)));
-    cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
-    cluster.write();
-    // Nine global voters need level 7, so with this older node each region has only one.
-    cluster.node_mut(4).level_max = Some(6);
-    cluster.start().await;
-    cluster.init().await;
-    assert_success(&cluster.cli(&["rebalance"]).await);
-    assert_eq!(voters(&cluster).await, json!([1, 4, 7]));
-
-    cluster.node_mut(4).kill().await;
-    cluster.configure_node_in(US, 10).start().await;
-    assert_success(&cluster.cli(&["replace-node", "--id", "4", "--with", "10"]).await);
-    cluster.remove_from_file(4);
-    assert_eq!(voters(&cluster).await, json!([1, 5, 7]));
-
-    assert!(advises_rebalance(&cluster).await);
-    assert_success(&cluster.cli(&["rebalance"]).await);
-    assert_eq!(voters(&cluster).await, json!([1, 2, 3, 5, 6, 7, 8, 9, 10]));
-    assert!(!advises_rebalance(&cluster).await);
 }

@@ -111,6 +111,7 @@ pub(super) fn options(node: NodeId) -> LinkOptions {
         node,
         incarnation: 1,
         feature_level: 3,
+        peer_level_min: 0,
         listen: local(0),
         tls: None,
     }

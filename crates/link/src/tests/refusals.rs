@@ -23,6 +23,22 @@ async fn rejection_of(
 }
 
 #[tokio::test]
+async fn a_peer_below_the_lowest_level_is_rejected_whichever_side_dials() {
+    let why =
+        "supports only feature level 8, which is too old for a rolling upgrade: stop all nodes";
+    let start = async |node, (feature_level, peer_level_min)| {
+        Link::start(LinkOptions { feature_level, peer_level_min, ..options(node) }, echo()).await
+    };
+    let (old, new) = ((8, 0), (10, 9));
+    for (one, two) in [(old, new), (new, old)] {
+        let (node1, node2) = (start(1, one).await.unwrap(), start(2, two).await.unwrap());
+        node1.set_peer(2, node2.address().to_string());
+        let reason = down_reason(&node1, Channel::Control).await;
+        assert!(reason.contains(why), "{reason}");
+    }
+}
+
+#[tokio::test]
 async fn another_cluster_is_rejected_on_both_sides() {
     let node1 = start(1, echo()).await;
     let node2 = Link::start(LinkOptions { cluster_id: "c-2".to_owned(), ..options(2) }, echo())

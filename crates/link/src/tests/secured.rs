@@ -155,7 +155,13 @@ async fn plain_text_and_tls_interoperate_only_where_both_are_allowed() {
 async fn a_health_check_of_the_port_is_not_a_failed_handshake() {
     let cluster = Cluster::new("demo");
     let (node1, node2) = (cluster.node(1), cluster.node(2));
-    let me = LocalNode { cluster: "demo".to_owned(), node: 2, incarnation: 1, feature_level: 0 };
+    let me = LocalNode {
+        cluster: "demo".to_owned(),
+        node: 2,
+        incarnation: 1,
+        feature_level: 0,
+        peer_level_min: 0,
+    };
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
 
     for is_secured in [false, true] {

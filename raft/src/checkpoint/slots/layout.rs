@@ -1,7 +1,8 @@
 //! Chooses between the shared database and a separate one for a slot's next write.
 //!
-//! Below [`caps::LEVEL_SEPARATE_SLOTS`] the node can still be rolled back to a release that reads
-//! only the shared database. From that level on, each slot moves to its own with its next checkpoint.
+//! Below [`caps::LEVEL_SEPARATE_SLOTS`], the directory's format still admits versions that read only
+//! the shared database, and they would take a moved slot for a lost one. From that level on, each slot
+//! moves to a separate database with its next checkpoint.
 
 use ratequeue_storage::{Layout, Slot, SpaceLimit};
 

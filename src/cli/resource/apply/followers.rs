@@ -7,7 +7,7 @@
 
 use futures::{StreamExt, stream};
 use ratequeue_api::client::{Client, ClientError, EditOptions};
-use ratequeue_api::{ErrorCode, Resource, ResourceView};
+use ratequeue_api::{Resource, ResourceView};
 use ratequeue_limiter::Definition;
 
 use super::CONCURRENCY;
@@ -36,13 +36,10 @@ impl<'a> JointChange<'a> {
         error: &ClientError,
     ) -> Option<Self> {
         let ClientError::Problem(problem) = error else { return None };
-        let words: Vec<_> =
-            problem.detail.split(' ').map(|it| it.trim_end_matches([',', '.'])).collect();
-        let is_named =
-            |other: &Entry| other.key != entry.key && words.contains(&other.name.as_str());
-        let concerns_follower =
-            matches!(problem.code, ErrorCode::TemplateConflict | ErrorCode::UsageWouldBeLost);
-        if !entry.is_template || !concerns_follower || !entries.iter().any(is_named) {
+        let is_named = |other: &Entry| {
+            other.key != entry.key && problem.affected.as_ref() == Some(&other.name)
+        };
+        if !entry.is_template || !entries.iter().any(is_named) {
             return None;
         }
 

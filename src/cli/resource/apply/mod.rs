@@ -23,7 +23,6 @@ use self::followers::JointChange;
 use self::order::Unapplied;
 use self::outcomes::{Failure, Outcome, Report};
 use self::preview::{Preview, Previewer};
-use super::fallback::Fallback;
 use super::impact::Impact;
 use super::regions::Regions;
 use super::target::EditFlags;
@@ -116,7 +115,6 @@ struct Applier<'a> {
     flags: EditFlags,
     impact: &'a Impact,
     previewer: Previewer<'a>,
-    fallback: Fallback,
     regions: Regions,
     unapplied: Unapplied,
     /// The definitions that [`followers`] has pinned, as they were before, by key.
@@ -130,15 +128,14 @@ impl<'a> Applier<'a> {
         flags: EditFlags,
         impact: &'a Impact,
     ) -> Result<Self, ClientError> {
-        let configs = || entries.iter().map(|entry| &entry.config);
+        let configs = entries.iter().map(|entry| &entry.config);
         Ok(Self {
             client,
             entries,
             flags,
             impact,
             previewer: Previewer::new(client, flags.options(), impact),
-            fallback: Fallback::prepare(client, configs()).await?,
-            regions: Regions::fetch(client, configs()).await?,
+            regions: Regions::fetch(client, configs).await?,
             unapplied: Unapplied::default(),
             pinned: Mutex::default(),
         })
@@ -148,9 +145,7 @@ impl<'a> Applier<'a> {
         // A dry run has no write that would reveal an outdated list.
         let new = if self.flags.dry_run { BTreeSet::new() } else { self.unlisted(round).await };
         let outcomes = stream::iter(round).map(async |&entry| {
-            let (label, is_new) = (entry.label(), new.contains(entry.name.as_str()));
-            let apply = async |config: &Resource| self.apply(entry, config, is_new).await;
-            let applied = self.fallback.send(&label, &entry.config, apply);
+            let applied = self.apply(entry, &entry.config, new.contains(entry.name.as_str()));
             (entry, self.attempt(&entry.config, applied).await)
         });
         for entry in report.print(outcomes.buffered(CONCURRENCY)).await? {
