@@ -92,8 +92,8 @@ macro_rules! with_definition {
             /// calendar limits.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub regional_copies: Option<bool>,
-            /// Resources only: a template to follow as a plan, or an empty string for none.
-            #[serde(default, skip_serializing_if = "Option::is_none")]
+            /// Resources only: a template to follow as a plan, or `null` or an empty string for none.
+            #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "null_as_empty")]
             pub plan: Option<String>,
             /// As in a response. With it, the other fields go on following their template, except for
             /// those that have been edited since the read.
@@ -373,6 +373,11 @@ pub struct FeedbackConfig {
     /// its quota. Defaults to false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub adaptive: Option<bool>,
+}
+
+/// Keeps `null` apart from an omitted field.
+fn null_as_empty<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    Ok(Some(Option::deserialize(from)?.unwrap_or_default()))
 }
 
 /// A JSON merge patch (RFC 7396) of a resource. An absent field is unchanged, `null` restores the

@@ -61,7 +61,7 @@ pub use model::daily::{
     UsageGap, UsageKey, UsagePeriod, UsageRow, month_of,
 };
 pub use model::definition::{
-    Amounts, Budgets, Definition, Entries, Fingerprint, LaneFields, Paths, QueueFields,
+    Amounts, Budgets, Definition, Entries, Export, Fingerprint, LaneFields, Paths, QueueFields,
     is_cache_price,
 };
 pub use model::edit::{Added, Change, Edit, EditAttempt, Loss, Lost, Omitted};

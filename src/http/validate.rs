@@ -35,13 +35,14 @@ pub fn resolved(config: &Resource, parents: &[Definition]) -> Result<ResourceVie
         return Err(problem(Failure::bad_request("The request is not a put.")));
     };
     let inherited = inherited(parents);
+    let invalid = |bad| problem(Refusal::InvalidResource(bad).into());
     let own = match omitted {
-        Omitted::Read { spec, seen } => {
-            definition.put_back(&spec, &seen, Some(&inherited).filter(|_| !parents.is_empty()))
+        Omitted::Read(export) => {
+            let inherited = Some(&inherited).filter(|_| !parents.is_empty());
+            definition.put_back(&export, inherited).map_err(invalid)?
         }
         Omitted::Kept | Omitted::Inherited => definition.clone(),
     };
-    let invalid = |bad| problem(Refusal::InvalidResource(bad).into());
     let spec = own.inheriting(&inherited).resolve().map_err(invalid)?;
     let mut view = convert::settings(&spec);
     view.own = definition.paths();

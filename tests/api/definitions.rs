@@ -194,6 +194,13 @@ async fn an_edited_export_follows_its_template_in_all_that_was_not_edited() {
         (&json!(99), &json!(35))
     );
     assert_eq!(spend(client, 20).await, 10);
+
+    // An edit of one field of a limit leaves its quota to the template.
+    let mut tenant = client.patch(ACME, json!({"usage_days": 1})).await.body;
+    client.patch(TENANTS, json!({"limits": {"monthly": {"quota": 2 * UNIT}}})).await.is(200);
+    tenant["limits"]["monthly"]["true_up"] = json!("none");
+    let limit = client.put(ACME, tenant).await.body["limits"]["monthly"].take();
+    assert_eq!((&limit["quota"], &limit["true_up"]), (&json!(2 * UNIT), &json!("none")));
 }
 
 #[tokio::test]
@@ -234,6 +241,10 @@ async fn a_plan_must_take_effect_and_leave_a_cap() {
     client.put("/v1/templates/trial", json!({"limits": daily})).await.is(201);
     let idle = "/v1/resources/tenant:idle";
     client.patch(idle, json!({"plan": "trial"})).await.is(422).assert_detail(&["cap monthly"]);
+    let mut read = client.patch(idle, json!({"plan": "pro"})).await.body;
+    read["plan"] = json!("trial");
+    client.put(idle, read).await.is(422).assert_detail(&["cap pro"]);
+    assert_eq!(client.put(idle, json!({"plan": null})).await.is(200).body.get("plan"), None);
     client.patch(idle, json!({"plan": "trial", "limits": {"monthly": null}})).await.is(200);
 }
 
@@ -339,6 +350,11 @@ async fn a_read_keeps_its_values_under_another_template() {
     for field in ["limits", "budgets", "prices", "usage_days"] {
         assert_eq!(copy[field], read[field], "{field}");
     }
+
+    // A copy does not remove the cap that the template has gained since the read.
+    client.patch(MODELS, json!({"limits": {"gained": concurrency(1)["slots"]}})).await.is(200);
+    let copy = client.put("/v1/resources/model:b", read).await.body;
+    assert_eq!(copy["limits"]["gained"]["quota"], 1);
 }
 
 #[tokio::test]

@@ -163,6 +163,16 @@ async fn a_new_input_price_does_not_inherit_the_prices_of_cached_tokens() {
     let prices = client.get("/v1/resources/model:a").await.body["prices"].take();
     assert_eq!((prices.get("cache_write_1h"), &prices["cache_write"]), (None, &json!(300_000)));
 
+    let path = "/v1/resources/model:a";
+    client.patch(path, json!({"follow": ["prices.cache_read"]})).await.is(422);
+    let mut read = client.patch(path, json!({"follow": ["prices.input"]})).await.body;
+    assert_eq!(
+        (&read["own"], &read["prices"]["cache_write"]),
+        (&json!(["prices.output"]), &json!(3_750_000))
+    );
+    read["prices"]["input"] = json!("9.00");
+    client.put(path, read).await.is(422).assert_detail(&["prices.cache_read", "Change it too"]);
+
     // Repeating the template's input price loses none of its other prices.
     let same = client.patch("/v1/resources/model:b", json!({"prices": {"input": "2.00"}})).await;
     assert_eq!(same.is(200).body["prices"]["cache_write_1h"], 4_000_000);

@@ -166,6 +166,16 @@ async fn lasting_usage_reaches_a_renamed_limit_or_the_copy_fails() {
     client.put("/v1/templates/new", renamed).await.is(200);
     assert_exit(&cli(client, COPY).await, 0);
     assert_eq!(gauge(client, "new:a").await, (10, 8));
+
+    // The same cost and period count for more than the same name.
+    template(
+        client,
+        "swapped",
+        json!({"monthly": daily, "daily": daily, "cap": monthly(10)["cap"]}),
+    )
+    .await;
+    assert_exit(&cli(client, "resource copy-usage old:* swapped:*").await, 0);
+    assert_eq!(gauge(client, "swapped:a").await, (10, 8));
 }
 
 #[tokio::test]

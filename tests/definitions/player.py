@@ -128,7 +128,8 @@ class Player:
         )
         if change.method != "DELETE":
             self.check_definition(key, result, key)
-            if new.stored == old.stored:
+            # The model lacks some of the fields that a null section gives a name.
+            if new.stored == old.stored and None not in (body.get("queue", {}), body.get("lease", {})):
                 expect("the version after a change of nothing", result["version"], before["version"])
 
     def rehearse_and_send(self, change: Change, method: str, body: Tree) -> tuple[Response, Any]:

@@ -3,11 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 use crate::model::condition::{BudgetScope, Condition};
-use crate::model::definition::{Definition, Fingerprint, Paths};
+use crate::model::definition::{Definition, Export, Paths};
 use crate::model::level::LEVEL_EDITS;
 use crate::model::name::{BudgetEntry, LaneKey, LimitName, NamePattern, RequestId, ResourceName};
 use crate::model::patch::{Patch, ResourcePatch};
-use crate::model::spec::{Cost, ResourceSpec};
+use crate::model::spec::Cost;
 use crate::model::stored::stored;
 
 /// Changes the definition of a resource or template.
@@ -89,13 +89,8 @@ pub enum Omitted {
     /// All are inherited.
     Inherited,
     /// The put returns the result of a read, so they are inherited too. Those that someone has edited
-    /// have the values of `spec` instead: see [`Definition::put_back`].
-    Read {
-        /// The effective definition in the request.
-        spec: Box<ResourceSpec>,
-        /// That of the definition that was read; empty if it is unknown.
-        seen: Fingerprint,
-    },
+    /// take effect instead: see [`Definition::put_back`].
+    Read(Box<Export>),
 }
 
 impl Edit {
@@ -130,7 +125,7 @@ impl Change {
     #[must_use]
     pub fn enables_copies(&self) -> bool {
         match self {
-            Self::Put { omitted: Omitted::Read { spec, .. }, .. } => spec.regional_copies,
+            Self::Put { omitted: Omitted::Read(export), .. } => export.spec.regional_copies,
             Self::Put { definition, .. } => definition.regional_copies.or(false),
             Self::Patch { patch, .. } => patch.regional_copies.or(false),
             Self::Delete { .. } => false,
@@ -140,8 +135,8 @@ impl Change {
     /// The budgets and shadow budgets that the change names.
     pub(crate) fn budgets(&self) -> Vec<BudgetEntry> {
         match self {
-            Self::Put { omitted: Omitted::Read { spec, .. }, .. } => {
-                [&spec.budgets[..], &spec.shadow_budgets].concat()
+            Self::Put { omitted: Omitted::Read(export), .. } => {
+                [&export.spec.budgets[..], &export.spec.shadow_budgets].concat()
             }
             Self::Put { definition, .. } => {
                 [&definition.budgets.entries[..], &definition.shadow_budgets.entries].concat()

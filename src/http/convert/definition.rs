@@ -8,7 +8,7 @@ use ratequeue_api::{
     Resource, ResourcePatch as WireResourcePatch, ResourceView as WireResourceView,
 };
 use ratequeue_limiter::{
-    Added, Budgets, Change, Cost, Definition, Entries, FeedbackPatch, Fingerprint, Grants,
+    Added, Budgets, Change, Cost, Definition, Entries, Export, FeedbackPatch, Fingerprint, Grants,
     InvalidResource, LeasePatch, LimitDraft, LimitName, LimitPatch, NamePattern, Omitted, Patch,
     Paths, QueueFields, QueuePatch, Refusal, ResourceName, ResourcePatch, ResourceSpec,
     ResourceView, ZoneName, caps,
@@ -83,7 +83,7 @@ pub fn put(
     let spec = existing_spec(body)?;
     let definition = Definition::with_paths(&spec, &paths("own", own)?);
     let seen = body.checksum.as_deref().and_then(fingerprint).unwrap_or_default();
-    let omitted = Omitted::Read { spec: spec.into(), seen };
+    let omitted = Omitted::Read(Export { spec, seen, is_copy: false }.into());
     Ok(Change::Put { pattern, definition, omitted, plan })
 }
 
@@ -135,12 +135,11 @@ fn name_checksum(name: &ResourceName) -> String {
     format!("{:08x}", crc32c::crc32c(name.as_str().as_bytes()))
 }
 
-/// Makes the read of another name count as edited, because it may have had another template.
+/// Marks the read of another name as a copy.
 pub fn note_copy(change: &mut Change, body: &Resource, name: &ResourceName) {
-    if let Change::Put { omitted: Omitted::Read { seen, .. }, .. } = change
-        && !body.checksum.as_ref().is_some_and(|sum| sum.ends_with(&name_checksum(name)))
-    {
-        seen.clear();
+    if let Change::Put { omitted: Omitted::Read(export), .. } = change {
+        export.is_copy =
+            !body.checksum.as_ref().is_some_and(|sum| sum.ends_with(&name_checksum(name)));
     }
 }
 

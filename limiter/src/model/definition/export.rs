@@ -3,13 +3,27 @@
 //! A read shows inherited values too. Those that someone has edited must take effect, and the others
 //! must go on following a template that may have changed since. A [`Fingerprint`] tells them apart.
 
+use serde::{Deserialize, Serialize};
+
 use super::layer::{Layer, child};
 use super::{Definition, Paths, is_cache_price};
 use crate::model::hash::hash_of;
-use crate::model::spec::ResourceSpec;
+use crate::model::name::PriceKey;
+use crate::model::spec::{InvalidResource, ResourceSpec};
 
 /// For each part of a spec: a hash of its path, and then one of its value, of [`HASH_BITS`] each.
 pub type Fingerprint = Vec<u64>;
+
+/// The result of a read, as a put returns it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Export {
+    /// The effective definition in the request.
+    pub spec: ResourceSpec,
+    /// That of the definition that was read; empty if it is unknown.
+    pub seen: Fingerprint,
+    /// True if another name was read, which may have had another template.
+    pub is_copy: bool,
+}
 
 const HASH_BITS: u32 = 24;
 /// One part, because none of these is a cap or a price.
@@ -30,7 +44,7 @@ impl ResourceSpec {
         self.parts().iter().map(print).collect()
     }
 
-    /// The path and the hash of each limit, price and lane, and of the other fields.
+    /// The path and the hash of each limit, quota, price and lane, and of the other fields.
     fn parts(&self) -> Vec<(String, u64)> {
         let Self { queue, lease, feedback, grants, fail_fast, uncapped_waits, .. } = self;
         let fields = [
@@ -41,41 +55,59 @@ impl ResourceSpec {
             ("regional_copies", hash_of(&self.regional_copies)),
         ];
         let limits = self.limits.iter().map(|(key, it)| (child("limits", key), hash_of(it)));
+        let quotas = self
+            .limits
+            .iter()
+            .map(|(key, it)| (child(&child("limits", key), "quota"), hash_of(&it.rule.quota())));
         let prices = self.prices.iter().map(|(key, it)| (child("prices", key), hash_of(it)));
         let lanes = self.lanes.iter().map(|(key, it)| (child("lanes", key), hash_of(it)));
         let fields = fields.into_iter().map(|(path, hash)| (path.to_owned(), hash));
-        fields.chain(limits).chain(prices).chain(lanes).collect()
+        fields.chain(limits).chain(quotas).chain(prices).chain(lanes).collect()
     }
 }
 
 impl Definition {
     /// Adds the parts of `spec` that differ from the read with the fingerprint `seen`. Without that, or
-    /// with nothing to inherit from, the result has all of `spec`.
-    #[must_use]
-    pub fn put_back(&self, spec: &ResourceSpec, seen: &[u64], inherited: Option<&Self>) -> Self {
+    /// with nothing to inherit from, the result has all of `spec`. So has a copy under another name,
+    /// which still gains the limits, prices and budgets that only its template has.
+    ///
+    /// # Errors
+    /// The input price is edited, but an inherited price for cached tokens is not.
+    pub fn put_back(
+        &self,
+        Export { spec, seen, is_copy }: &Export,
+        inherited: Option<&Self>,
+    ) -> Result<Self, InvalidResource> {
         let parts = spec.parts();
-        if inherited.is_some() && parts.iter().map(print).eq(seen.iter().copied()) {
-            return self.clone();
+        if inherited.is_some() && !is_copy && parts.iter().map(print).eq(seen.iter().copied()) {
+            return Ok(self.clone());
         }
         let same = parts.iter().filter(|part| seen.contains(&print(part)));
         let mut untouched: Paths = same.map(|(path, _)| path.clone()).collect();
-        match inherited {
-            Some(inherited) if !seen.is_empty() => {
-                // What the template has gained since the read is missing, but nobody has removed it.
-                let is_gained = |path: &String| {
-                    parts.iter().all(|(other, _)| other != path)
-                        && seen.iter().all(|it| it >> HASH_BITS != short(hash_of(path)))
-                };
-                let paths = inherited.approximate().parts().into_iter().map(|(path, _)| path);
-                untouched.extend(paths.filter(is_gained));
-            }
-            // Only this default depends on other fields: it changes with the first price.
-            Some(_) | None => untouched.retain(|path| path == "usage_days" && spec.usage_days == 0),
+        if inherited.is_some() && !untouched.contains("prices.input") {
+            self.check_cache_prices(spec, &untouched)?;
+        }
+        // Such a default changes with the template, or with the first price.
+        let is_unset = |path: &String| match path.as_str() {
+            "budgets" => spec.budgets.is_empty(),
+            "shadow_budgets" => spec.shadow_budgets.is_empty(),
+            other => other == "usage_days" && spec.usage_days == 0,
+        };
+        untouched.retain(|path| is_unset(path) || (inherited.is_some() && !is_copy));
+        if let Some(inherited) = inherited.filter(|_| !seen.is_empty()) {
+            // What the template has gained since the read is missing, but nobody has removed it.
+            let is_gained = |path: &String| {
+                parts.iter().all(|(other, _)| other != path)
+                    && seen.iter().all(|it| it >> HASH_BITS != short(hash_of(path)))
+            };
+            let paths = inherited.approximate().parts().into_iter().map(|(path, _)| path);
+            untouched.extend(paths.filter(is_gained));
         }
         if untouched.contains(SETTINGS[0]) {
             untouched.extend(SETTINGS.map(str::to_owned));
         }
-        if !untouched.contains("prices.input") {
+        // A name that owns its input price inherits no price for cached tokens.
+        if self.sets_input_price() || !untouched.contains("prices.input") {
             untouched.retain(|path| !path.strip_prefix("prices.").is_some_and(is_cache_price));
         }
 
@@ -85,6 +117,23 @@ impl Definition {
         edits.reopen("", &untouched, inherited);
         let mut own = edits.over(self);
         own.forget_removals(inherited);
-        own
+        Ok(own)
+    }
+
+    fn check_cache_prices(
+        &self,
+        spec: &ResourceSpec,
+        untouched: &Paths,
+    ) -> Result<(), InvalidResource> {
+        let is_outdated = |key: &&PriceKey| {
+            is_cache_price(key.as_str())
+                && self.prices.get(key).is_none()
+                && untouched.contains(&child("prices", key))
+        };
+        let has_input = spec.prices.keys().any(|key| key.as_str() == "input");
+        spec.prices.keys().find(is_outdated).filter(|_| has_input).map_or(Ok(()), |key| {
+            let why = "still has the template's value, which belongs to another input price. Change it too";
+            Err(InvalidResource::new(child("prices", key), why))
+        })
     }
 }

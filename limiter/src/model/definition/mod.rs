@@ -21,7 +21,7 @@ mod resolve;
 use serde::{Deserialize, Serialize};
 
 pub use budgets::Budgets;
-pub use export::Fingerprint;
+pub use export::{Export, Fingerprint};
 pub use layer::{Entries, Paths};
 use layer::{Layer, child, is_whole, layer, leads_to};
 

@@ -91,6 +91,17 @@ impl Definition {
         }
         let mut own = self.clone();
         own.reopen("", follow, inherited);
+        // The prices of cached tokens follow the template together with the input price.
+        let is_cache_path =
+            |path: &&String| path.strip_prefix("prices.").is_some_and(is_cache_price);
+        if follow.contains("prices.input") {
+            own.prices.entries.retain(|key, _| !is_cache_price(key.as_str()));
+        } else if let Some(path) =
+            follow.iter().find(is_cache_path).filter(|_| own.sets_input_price())
+        {
+            let why = format!("has {path}, which follows only together with prices.input");
+            return Err(InvalidResource::new("follow", why));
+        }
         Ok(own)
     }
 }

@@ -173,8 +173,9 @@ impl State {
                 return Err(invalid("limits", format!("must have {} limits", Bounds::LIMITS)));
             }
             Change::Put { definition, omitted: Omitted::Kept, .. } => definition.put_over(&before),
-            Change::Put { definition, omitted: Omitted::Read { spec, seen }, .. } => {
-                definition.put_back(spec, seen, has_parent.then_some(&*inherited))
+            Change::Put { definition, omitted: Omitted::Read(export), .. } => {
+                let own = definition.put_back(export, has_parent.then_some(&*inherited));
+                own.map_err(Refusal::InvalidResource)?
             }
             Change::Put { definition, .. } => definition.clone(),
             Change::Patch { follow, .. } if !follow.is_empty() && !has_parent => {

@@ -61,9 +61,10 @@ impl State {
     ) -> Result<(), Refusal> {
         let Some(plan) = edit.change.plan() else { return Ok(()) };
         let is_new = found.and_then(|record| record.own()?.plan.as_ref()) != Some(plan);
+        let mut before = found.or(above).map(|record| &*record.spec);
         match &edit.change {
-            // The result of a read shows the limits that it has.
-            Change::Put { omitted: Omitted::Read { .. }, .. } => return Ok(()),
+            // The result of a read shows the caps that its author expects.
+            Change::Put { omitted: Omitted::Read(export), .. } => before = Some(&export.spec),
             Change::Put { definition, .. } if definition.limits.is_complete() => {
                 let mut caps = self.template_named(plan).into_iter().flat_map(|it| caps(&it.spec));
                 let is_kept = |cap| after.limits.values().any(|limit| limit.counts_like(cap));
@@ -87,8 +88,7 @@ impl State {
         }
 
         let removed = edit.change.removed_limits();
-        let mut before = found.or(above).into_iter().flat_map(|record| caps(&record.spec));
-        let lifted = before.find(|(name, _)| !removed.contains(name));
+        let lifted = before.into_iter().flat_map(caps).find(|(name, _)| !removed.contains(name));
         match lifted.filter(|_| is_new && !after.counts(SPEND)) {
             Some((name, _)) => Err(unsuitable(
                 plan,

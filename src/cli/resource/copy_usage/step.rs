@@ -224,14 +224,16 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Maps each lasting limit whose name the new resource lacks to the one that counts the same there.
+    /// Maps each lasting limit to the one that counts the same under another name in the new resource.
     async fn renamed(
         &self,
         old: &Usage,
         gauges: &BTreeMap<String, Gauge>,
     ) -> Result<BTreeMap<String, String>, Failed> {
-        let is_missing = old.limits.keys().any(|name| !gauges.contains_key(name));
-        let Some(before) = self.pair.spec.as_ref().filter(|_| is_missing) else {
+        let has_other_names = |before: &&ResourceSpec| {
+            gauges.keys().any(|new| before.limits.keys().all(|name| name.as_str() != new))
+        };
+        let Some(before) = self.pair.spec.as_ref().filter(has_other_names) else {
             return Ok(BTreeMap::new());
         };
         // An instance that does not exist yet cannot be read.
@@ -251,9 +253,7 @@ impl Step<'_> {
         };
         let renamed = after.iter().flat_map(|after| before.renamed_in(after));
         let renamed = renamed.map(|(new, old)| (old.to_string(), new.to_string()));
-        Ok(renamed
-            .filter(|(from, to)| !gauges.contains_key(from) && !old.limits.contains_key(to))
-            .collect())
+        Ok(renamed.filter(|(_, to)| !old.limits.contains_key(to)).collect())
     }
 
     /// Fails if the new name lacks a limit for lasting usage, or for all usage. Warns if it lacks another.
