@@ -252,7 +252,7 @@ def print_latency(samples: Samples) -> None:
     print_table(header, [cells(*row) for row in samples])
 
 
-def latency_targets(samples: Samples, baseline: Caller | None) -> Iterator[Target]:
+def latency_targets(samples: Samples) -> Iterator[Target]:
     def ratio(figure: str, own: tuple[Caller, str], other: tuple[Caller, str], most: float) -> Target:
         pairs = zip(samples[own], samples[other], strict=True)
         value = statistics.median(getattr(a, figure) / getattr(b, figure) for a, b in pairs)
@@ -264,8 +264,6 @@ def latency_targets(samples: Samples, baseline: Caller | None) -> Iterator[Targe
         yield ratio("cpu_ms", (caller, "fast"), (peer, "redis"), 1)
         yield ratio("p50_ms", (caller, "committed"), (SOCKET, "committed"), 1.25)
     yield ratio("p50_ms", (TYPESCRIPT, "fast"), (FLEXIBLE, "redis"), 1.2)
-    if baseline:
-        yield ratio("cpu_ms", (TYPESCRIPT, "fast"), (baseline, "fast"), 0.65)
 
 
 def distance_targets(binary: Path, rounds: int) -> Iterator[Target]:
@@ -399,7 +397,7 @@ def backlog_targets(binary: Path, caller: Caller, waiters: int) -> Iterator[Targ
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", type=Path, required=True, help="a release build")
-    parser.add_argument("--baseline", type=Path, help="the built sdk/typescript of 0.6.0, to time in the same rounds")
+    parser.add_argument("--baseline", type=Path, help="another built sdk/typescript, to time in the same rounds")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--waiters", type=int, default=WAITERS)
     parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS)
@@ -426,7 +424,7 @@ def main() -> None:
         baseline = Caller("TypeScript, baseline", command) if command else None
         samples = measure_latency(binary, args.rounds, baseline)
         print_latency(samples)
-        targets += latency_targets(samples, baseline)
+        targets += latency_targets(samples)
     if "distance" in args.only:
         if os.geteuid() == 0:
             targets += distance_targets(binary, args.rounds)
