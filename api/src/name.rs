@@ -3,7 +3,7 @@
 use ratequeue_limiter::{LaneName, ResourceName};
 
 /// Encodes an id, such as a tenant's, as a lane name or as part of a resource name: `auth0|123`
-/// becomes `auth0%7C123`. Different ids stay different. A name with `%` needs feature level 5.
+/// becomes `auth0%7C123`. Different ids stay different.
 #[must_use]
 pub fn part(id: &str) -> String {
     ResourceName::encode(id)

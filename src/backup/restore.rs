@@ -152,7 +152,7 @@ pub fn valid_keys(global: &GroupBackup, now_ms: u64) -> Vec<ApiKey> {
 
 /// Records the regions that a partial backup lacks as removed, so that usage reports warn of them.
 fn record_missing(global: &mut State, manifest: &Manifest, index: u64) -> Result<(), BadName> {
-    // A node of 0.6.0 can restore a backup of level 8, and must arrive at the same state.
+    // The rules of an earlier level have no such record.
     if global.feature_level() < LEVEL_RESTORES {
         return Ok(());
     }

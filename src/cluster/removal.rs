@@ -5,7 +5,7 @@ use std::time::Duration;
 use ratequeue_limiter::{
     Command, LEVEL_REMOVALS, Placement, RegionRemoval, UsageFilter, UsagePeriod,
 };
-use ratequeue_raft::NodeId;
+use ratequeue_raft::{Group, NodeId};
 
 use super::book::AddressBook;
 use super::survey::RegionReport;
@@ -17,6 +17,7 @@ use crate::telemetry::notices::DAY_MS;
 
 /// A region that takes longer to respond is assumed to have rows.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const RISE_POLL: Duration = Duration::from_millis(50);
 
 /// Returns the region that ends if this node is removed.
 pub fn region_closed_by(member: &Member, id: NodeId) -> Option<String> {
@@ -37,16 +38,25 @@ pub(super) async fn record(
     else {
         return Ok(());
     };
-    if member.global.level() < LEVEL_REMOVALS {
-        return Ok(());
-    }
     let report = RegionReport::of(node, book, region.as_str()).await;
     if report.is_lost() || !(report.is_unformed() || has_no_rows(member, region.as_str()).await) {
         restore::log_names(member, &region).await;
-        let day = today();
-        member.global.submit_local(Command::RecordRemoval(RegionRemoval { region, day })).await?;
+        let record = Command::RecordRemoval(RegionRemoval { region, day: today() });
+        if member.global.level() >= LEVEL_REMOVALS {
+            member.global.submit_local(record).await?;
+        } else {
+            tokio::spawn(submit_after_rise(member.global.clone(), record));
+        }
     }
     Ok(())
+}
+
+/// A lost region keeps an upgraded cluster at its old level, which may have no such record. That level
+/// rises once the region's nodes are gone.
+async fn submit_after_rise(global: Group, record: Command) {
+    while global.level() < LEVEL_REMOVALS || global.submit_ref(&record).await.is_err() {
+        tokio::time::sleep(RISE_POLL).await;
+    }
 }
 
 /// Returns the UTC day, counted from 1970-01-01.

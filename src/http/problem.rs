@@ -553,8 +553,8 @@ fn unfinished_upgrade(missing: Option<NodeId>) -> Failure {
         || "Start every node with this version".to_owned(),
         |node| {
             format!(
-                "Node {node} has not connected: start it with this version. If it is lost, run \
-    `ratequeue cluster replace-node` or `ratequeue cluster remove-node`"
+                "Node {node} has not connected: start it with this version. If it is lost, \
+    `ratequeue doctor` names the next step"
             )
         },
     );

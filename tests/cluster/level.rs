@@ -19,20 +19,6 @@ async fn level_at(cluster: &Cluster, id: u64) -> u64 {
     view.is(200).body["groups"][REGION]["feature_level"].as_u64().unwrap()
 }
 
-/// Queues an acquire without an idempotency key at node `id`, then disconnects. Node 1 must be the
-/// leader.
-async fn queue_and_disconnect(cluster: &Cluster, id: u64) {
-    let client = cluster.at(id).clone();
-    let before = cluster.at(1).leases("r", "waiting").await.len();
-    let task = tokio::spawn(async move {
-        client.acquire("r", json!({"wait_ms": 60_000, "hold_ms": 30_000})).await
-    });
-    let is_queued =
-        || async { (cluster.at(1).leases("r", "waiting").await.len() > before).then_some(()) };
-    eventually("the acquire is queued", is_queued).await;
-    task.abort();
-}
-
 /// Makes a change that needs the highest level.
 async fn put_plan(cluster: &Cluster, id: u64) -> ApiResponse {
     cluster.at(id).put("/v1/templates/pro", json!({"limits": concurrency(1)})).await
@@ -54,11 +40,9 @@ async fn the_level_rises_once_the_last_member_supports_it() {
     // The leader has the newer version, so it knows the feature and names the node that blocks it.
     put_plan(&cluster, 1).await.problem(503, "feature-not-enabled").assert_detail(&["Node 3"]);
 
-    // The older operations work, including the handling of a client that disconnects.
+    // Everything else works.
     cluster.at(1).create("r", concurrency(1)).await;
     let held = cluster.at(2).granted("r", json!({"load": 0})).await.id();
-    queue_and_disconnect(&cluster, 1).await;
-    queue_and_disconnect(&cluster, OLD_NODE).await;
     cluster.at(OLD_NODE).release(&held).await.is(200);
     for id in [1, 2, OLD_NODE] {
         assert_eq!(level_at(&cluster, id).await, u64::from(PREVIOUS), "node {id}");

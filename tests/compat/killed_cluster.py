@@ -3,7 +3,8 @@
 
     tests/compat/killed_cluster.py NAME BINARY [VERIFIER]
 
-record.py does this for a new release. VERIFIER computes the digests, for a binary that cannot print them.
+record.py does this for a new release. VERIFIER computes the digests, for a binary that cannot print them. With a
+NAME that ends in `-regions`, each node has its own region.
 """
 
 from __future__ import annotations
@@ -34,6 +35,12 @@ USAGE_DAYS = 400
 def levels(cluster: LocalCluster) -> set[int]:
     views = cluster.views(cluster.running()).values()
     return {group["feature_level"] for view in views for group in view["groups"].values()}
+
+
+def describe(cluster: LocalCluster, name: str) -> None:
+    regions = (REGION, "us", "ap") if name.endswith("-regions") else (REGION,) * len(NODES)
+    for node, region in zip(NODES, regions, strict=True):
+        cluster.describe(region, node)
 
 
 def start(cluster: LocalCluster, *nodes: int) -> None:
@@ -74,7 +81,7 @@ def record(name: str, binary: Path, verifier: Path) -> None:
         out = Path(scratch, "cluster")
         out.mkdir()
         with LocalCluster(binary, out, HOST.format(level=level)) as cluster:
-            cluster.describe(REGION, *NODES)
+            describe(cluster, name)
             cluster.start(*NODES)
             code, text = cluster.command("init").wait()
             assert code == 0, text

@@ -21,7 +21,7 @@ def recorded(request, tmp_path):
     extract_archive(f"{request.param}.cluster", tmp_path)
     facts = json.loads((tmp_path / "facts.json").read_text())
     with LocalCluster(BINARY, tmp_path, HOST.format(level=facts["level"])) as cluster:
-        cluster.describe(REGION, *NODES)
+        killed_cluster.describe(cluster, request.param)
         yield cluster, facts
 
 
@@ -64,10 +64,12 @@ def test_a_node_is_lost_for_good(recorded):
             assert status == 200
             continue
         assert (status, body["code"]) == (503, "feature-not-enabled")
-        assert "Node 3 has not connected" in body["detail"] and "remove-node" in body["detail"]
+        assert "Node 3 has not connected" in body["detail"] and "doctor" in body["detail"]
         status, _ = cluster.call(node, "POST", "/v1/resources/regional-log/acquire", state.ACQUIRE)
         assert status == 503
     assert killed_cluster.levels(cluster) == {facts["level"]}
+    doctor = run(BINARY, "doctor", "--cluster", cluster.file).stdout
+    assert "replace-node" in doctor and ("serves no clients" in doctor) == (facts["level"] < LEVEL_SERVED_MIN)
     backup = run(BINARY, "backup", "--url", cluster.client(1).url, "--to", cluster.folder / "backup")
     assert backup.returncode == 0, backup.stderr
 
@@ -84,4 +86,16 @@ def test_a_lost_node_can_be_removed_instead(recorded):
     killed_cluster.start(cluster, 1, 2)
     code, text = cluster.command("remove-node", "--id", "3", "--shrink").wait()
     assert code == 0, text
+    assert_serves_everything(cluster, facts)
+
+
+@pytest.mark.parametrize("recorded", ["0.5.0-regions"], indirect=True)
+def test_usage_reports_name_a_lost_region_that_was_removed_below_the_level_that_records_it(recorded):
+    cluster, facts = recorded
+    killed_cluster.start(cluster, 1, 2)
+    code, text = cluster.command("remove-node", "--id", "3", "--shrink").wait()
+    assert code == 0, text
+    eventually("the cluster serves clients", lambda: cluster.get(1, "/v1/usage")[0] == 200)
+    report = run(BINARY, "usage", "--from", "2020-01", "--url", cluster.client(1).url)
+    assert report.returncode == 1 and "region ap" in report.stderr, report.stderr
     assert_serves_everything(cluster, facts)

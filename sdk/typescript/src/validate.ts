@@ -59,7 +59,7 @@ export function checkTarget(target: Target): [string, ...string[]] {
  * It is also the server's name of that lane; the option `lane` takes the id itself.
  *
  * Characters other than `A-Z a-z 0-9 . _ : @ / + = ~ - [ ]`, including `%`, are percent-encoded as
- * UTF-8, so different texts stay different. A name with `%` needs feature level 5.
+ * UTF-8, so different texts stay different.
  */
 export function namePart(id: Id): string {
   const name = encodeId(id);

@@ -7,6 +7,7 @@ use ratequeue_api::client::ClientError;
 use ratequeue_api::cluster::{
     ClusterView, GroupView, NodeHealth, NodeReport, NodeView, NodesView, Notice, RoomView,
 };
+use ratequeue_limiter::LEVEL_SERVED_MIN;
 
 use super::finding::Finding;
 use super::{health, voters};
@@ -109,7 +110,7 @@ pub fn findings(probes: &[NodeProbe]) -> Vec<Finding> {
         .collect();
     let checks = [
         ("links", links(probes), "all running nodes reach each other"),
-        ("versions", versions(&reports), "all nodes run the same version"),
+        ("versions", versions(probes, &reports), "all nodes run the same version"),
         ("disks", disks(probes), "fast, with enough free space"),
         ("open files", files(&reports), "well below the limit"),
         ("clocks", clocks(probes), "in sync"),
@@ -333,7 +334,23 @@ fn links(probes: &[NodeProbe]) -> Vec<Finding> {
     found
 }
 
-fn versions(reports: &[(u64, &NodeReport)]) -> Vec<Finding> {
+fn versions(probes: &[NodeProbe], reports: &[(u64, &NodeReport)]) -> Vec<Finding> {
+    let too_old = reports.iter().filter(|(_, report)| report.feature_level_max < LEVEL_SERVED_MIN);
+    let too_old: Vec<_> = too_old.map(|(id, _)| *id).collect();
+    if !too_old.is_empty() {
+        let text = format!("nodes {too_old:?} are too old for a rolling upgrade to this version");
+        let advice = "stop all nodes, and start each with this version";
+        return vec![Finding::bad("versions", text, advice)];
+    }
+    let groups = probes.iter().flat_map(|probe| &probe.view).flat_map(|view| view.groups.values());
+    if let Some(level) = groups.map(|it| it.feature_level).max().filter(|it| *it < LEVEL_SERVED_MIN)
+    {
+        let text =
+            format!("the cluster serves no clients, because it is still at feature level {level}");
+        let advice = "start every node with this version, and replace or remove a lost one";
+        return vec![Finding::bad("versions", text, advice)];
+    }
+
     let mut running: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for (id, report) in reports {
         running.entry(&report.version).or_default().push(*id);

@@ -15,12 +15,8 @@ const VOTERS_OF_FULL_REGIONS: usize = 9;
 pub fn check(global: &GroupView, members: &[&NodeView]) -> Option<Finding> {
     let (voters, nodes) = (global.voters.len(), members.len());
     let regions: BTreeSet<&str> = members.iter().map(|node| node.region.as_str()).collect();
-    let rebalance = |version: &str| {
-        format!(
-            "run `ratequeue cluster rebalance`, once all nodes run {version} or later without \
-             global.voters_per_region"
-        )
-    };
+    let rebalance =
+        "run `ratequeue cluster rebalance`, once no node has global.voters_per_region".to_owned();
     let full = full_per_region(members.iter().copied())
         .map_or(0, |count| global_voters(members.iter().copied(), Some(count)).len());
     let two_failures = format!("only {voters} of {nodes} nodes vote, so two failures can stop it");
@@ -35,12 +31,12 @@ pub fn check(global: &GroupView, members: &[&NodeView]) -> Option<Finding> {
              global resources and the creation of resources and keys";
         (format!("the loss of region {needed} would stop it"), advice.to_owned())
     } else if regions.len() == 1 && (voters + 1..=nodes).contains(&VOTERS_OF_LARGE_REGION) {
-        (two_failures, rebalance("0.4.0"))
+        (two_failures, rebalance)
     } else if voters < full && full == VOTERS_OF_FULL_REGIONS {
         let risk = "so the loss of a region and of one other node can stop it";
-        (format!("only {voters} of {nodes} nodes vote, {risk}"), rebalance("0.5.0"))
+        (format!("only {voters} of {nodes} nodes vote, {risk}"), rebalance)
     } else if (voters + 1..=full).contains(&VOTERS_OF_LARGE_REGION) {
-        (two_failures, rebalance("0.5.0"))
+        (two_failures, rebalance)
     } else {
         return None;
     };
