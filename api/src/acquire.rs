@@ -213,3 +213,27 @@ mod tests {
         }
     }
 }
+
+/// The value of the [header](crate::header::CANCEL) that cancels an acquire by its idempotency key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cancel {
+    /// No work began, and the key is not used again. Its lease costs nothing, and a late original gets
+    /// none.
+    Unused,
+    /// Another worker may use the key. Its lease is released, and the key stays free if it has none.
+    Shared,
+}
+
+impl Cancel {
+    /// Every value.
+    pub const ALL: [Self; 2] = [Self::Unused, Self::Shared];
+
+    /// Returns the text of the header.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Unused => "unused",
+            Self::Shared => "shared",
+        }
+    }
+}

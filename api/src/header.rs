@@ -2,6 +2,10 @@
 
 /// Makes a request safe to retry: the same key and body return the same result.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
+/// The milliseconds for which the client of an acquire waits for this response.
+pub const DEADLINE: &str = "ratequeue-deadline-ms";
+/// Turns a repeated acquire into its cleanup. The values are those of [`crate::acquire::Cancel`].
+pub const CANCEL: &str = "ratequeue-cancel";
 /// The log index at which a write took effect.
 pub const LOG_INDEX: &str = "ratequeue-log-index";
 /// The id of the node that served the request.
