@@ -15,5 +15,7 @@ proxy_worker.py   the worker of the proxy. That of TypeScript is sdk/typescript/
 batch_loop.py     sends the batches of a large retry loop
 play.py           plays a case beside its oracle
 record.py         the result of a run
+outages.py        finds the periods in which an outage mode may apply
 targets.py        judges a run
+verdict.py        judges a seed, and repeats a run whose load lagged
 """

@@ -23,9 +23,9 @@ _RAMP_S = 0.5
 _MEASURED_S = 3.0
 
 
-def _post(connection: HTTPConnection, path: str) -> Any:
+def _post(connection: HTTPConnection, path: str, request: bytes = b"{}") -> Any:
     headers = {"Content-Type": "application/json", "Idempotency-Key": uuid.uuid4().hex}
-    connection.request("POST", path, b"{}", headers)
+    connection.request("POST", path, request, headers)
     response = connection.getresponse()
     body = json.load(response)
     if response.status >= 300:
@@ -41,7 +41,7 @@ def measure(address: str, slowdown: Slowdown) -> float:
         count = 0
         with closing(HTTPConnection(address, timeout=10)) as connection:
             while time.monotonic() < until:
-                lease = _post(connection, "/v1/resources/capacity/acquire")
+                lease = _post(connection, "/v1/resources/capacity/acquire", b'{"lane": "default"}')
                 _post(connection, f"/v1/leases/{lease['id']}/release")
                 count += since <= time.monotonic() < until
         return count

@@ -74,6 +74,17 @@ class Case:
     def end_s(self) -> float:
         return self.recovered_s + MEASURED_S
 
+    @property
+    def paused_resource(self) -> str:
+        """The paused tenant shares the resource of the load, unless that is fast: budgets prevent fast grants."""
+        return "billed" if self.resource == "fast" else "main"
+
+    @property
+    def brief(self) -> str:
+        event = f"surge x{self.factor:g}" if self.event == "surge" else f"{self.event} {self.event_s:g}s"
+        clients = f"{self.instances:2} {self.client:10} {self.call:11} {self.outage:5}"
+        return f"{self.seed:5} {event:14} nodes={self.nodes} {self.resource:8} {clients}"
+
     def __str__(self) -> str:
         return " ".join(f"{name}={value}" for name, value in dataclasses.asdict(self).items() if value)
 

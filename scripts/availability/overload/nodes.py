@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import re
 import signal
-from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,8 +13,9 @@ from launcher import Failed, LocalCluster, eventually
 
 from .. import shedding
 from ..record import RATE_QUOTA, RATE_WINDOW_S
+from . import outages
 from .cases import Case
-from .record import Snapshot
+from .record import Period, Snapshot
 from .slowdown import Slowdown
 
 # The resources whose limits are never reached.
@@ -23,6 +24,9 @@ _HELD_TTL_MS = 5_000
 # Longer than a run, so that a leaked lease is still held at its end.
 _LONG_MS = 600_000
 _ERRORS = ("panicked at", "a follower has lost entries", "the group has failed")
+_GROUPS = {"relayed": "far", "global": "global"}
+_GRANTED = re.compile(r'^ratequeue_acquires_total\{resource="(\w+)",outcome="granted"\} (\S+)$', re.MULTILINE)
+_DUPLICATES = re.compile(r'^ratequeue_fast_duplicate_keys_total\{resource="(\w+)"\} (\S+)$', re.MULTILINE)
 
 
 def _definitions(case: Case) -> dict[str, dict[str, Any]]:
@@ -33,16 +37,21 @@ def _definitions(case: Case) -> dict[str, dict[str, Any]]:
         return {"slots": {"kind": "concurrency", "quota": quota}}
 
     grants = {"grants": "fast"} if case.resource == "fast" else {}
-    ample = {"limits": rate(10**9, _LONG_MS) | slots(10**6), **grants}
+    limits = rate(10**9, _LONG_MS) | slots(10**6)
+    billed = {"limits": limits, "budgets": ["tenant:{lane}"]}
+    ample = {"limits": limits, **grants}
     own: dict[str, dict[str, Any]] = {
-        **dict.fromkeys((*AMPLE, "capacity"), ample),
+        **{f"tenant:{lane}": {"limits": rate(10**9, _LONG_MS)} for lane in ("default", "bystander", "paused")},
+        **dict.fromkeys(("main", "capacity"), ample if grants else billed),
+        case.paused_resource: billed,
+        "other": ample,
         "exhausted": {"limits": rate(1, _LONG_MS), **grants},
         "held": {"limits": slots(100), "lease": {"default_ttl_ms": _HELD_TTL_MS}},
         "queue": {"limits": slots(100), "queue": {"max_wait_ms": _LONG_MS}},
         "lock": {"limits": slots(1)},
         "rate": {"limits": rate(RATE_QUOTA, RATE_WINDOW_S * 1000)},
     }
-    placement = {"relayed": "far", "global": "global"}.get(case.resource, "home")
+    placement = _GROUPS.get(case.resource, "home")
     return {name: {"placement": placement, "lease": {"default_ttl_ms": _LONG_MS}} | spec for name, spec in own.items()}
 
 
@@ -53,6 +62,7 @@ class Nodes(LocalCluster):
         super().__init__(binary, directory)
         self.slowdown = Slowdown(directory)
         self.environment["TOKIO_WORKER_THREADS"] = "1"
+        self._case = case
         self._resources = _definitions(case)
         self.home = list(range(1, case.nodes + 1))
         self.describe("home", *self.home)
@@ -67,6 +77,11 @@ class Nodes(LocalCluster):
         for name, spec in self._resources.items():
             self.ask("PUT", f"resources/{name}", spec)
         self.ask("POST", "resources/queue/pause", {})
+        self.ask("POST", "resources/tenant:paused/pause", {})
+        path = f"/v1/resources/{self._case.paused_resource}/acquire"
+        status, problem = self.call(self.home[0], "POST", path, {"lane": "paused"})
+        if status != 429 or problem["code"] != "paused":
+            raise Failed(f"an acquire of the paused tenant returned {status}: {problem}")
         lease = self.ask("POST", "resources/exhausted/acquire", {})
         self.ask("POST", f"leases/{lease['id']}/release", {})
 
@@ -113,11 +128,22 @@ class Nodes(LocalCluster):
     def counted(self) -> dict[str, int]:
         return {name: self.ask("GET", f"resources/{name}/usage")["limits"]["rate"]["used"] for name in AMPLE}
 
-    def metrics(self) -> dict[str, int]:
-        totals: Counter[str] = Counter()
-        for node in self.regions:
-            totals.update(shedding.parse(self.client(node).ok("GET", "/metrics")))
-        return dict(totals)
+    def metrics(self) -> tuple[dict[str, int], int]:
+        """Returns the metrics of shedding.py, and the idempotency keys that got a lease of an ample resource."""
+        text = "\n".join(self.client(node).ok("GET", "/metrics") for node in self.regions)
+        granted, duplicates = (
+            sum(round(float(count)) for name, count in samples.findall(text) if name in AMPLE)
+            for samples in (_GRANTED, _DUPLICATES)
+        )
+        return dict(shedding.parse(text)), granted - duplicates
+
+    def outages(self, zero_unix_s: float, suspended: dict[int, Period]) -> list[Period]:
+        group = _GROUPS.get(self._case.resource, "home")
+        logs = (self.log_of(node).read_text(errors="replace") for node in self.regions)
+        reports = [report for log in logs for report in outages.reports(log, group, zero_unix_s)]
+        if not any(report.leader and report.at < 0 for report in reports):
+            raise Failed(f"the logs name no leader of the group {group}")
+        return outages.find(reports, self.home, suspended)
 
     def errors(self) -> Iterator[str]:
         for node, process in self.processes.items():

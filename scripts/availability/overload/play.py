@@ -17,11 +17,11 @@ from pathlib import Path
 from launcher import Client, Failed, eventually
 
 from .. import safety, shedding
-from . import batch_loop, capacity, schedule
+from . import batch_loop, capacity, schedule, targets
 from .cases import Case
 from .clients import Clients
 from .nodes import Nodes
-from .record import Probe, Record, Snapshot
+from .record import Period, Probe, Record, Snapshot
 from .workers import Worker
 
 _PROBE_EVERY_S = 1.0
@@ -31,6 +31,8 @@ _PROBE_TIMEOUT_S = 1.0
 _TAIL_S = 1.0
 # The time for the remaining calls, and then for deferred releases and clean-ups, on nodes at full speed.
 _SETTLE_S = 40.0
+# A node's metrics are up to a second old.
+_SETTLED_FOR_S = 1.0
 
 
 class Run:
@@ -47,12 +49,12 @@ class Run:
         self._bystanders = Worker(stack, clients, case.client, directory / "bystanders")
         self._workers = self._heavy, self._bystanders
         self._zero = 0.0
+        self._suspended: dict[int, Period] = {}
 
     def play(self, calls_per_s: float) -> Record:
         case, nodes = self._case, self.nodes
         self._heavy.prepare(schedule.heavy_calls(case, calls_per_s, self._has_event), nodes.urls, case.outage)
-        # A degraded lease would look like a violation of the lock and the rate.
-        self._bystanders.prepare(schedule.bystander_calls(case), nodes.urls, "deny")
+        self._bystanders.prepare(schedule.bystander_calls(case), nodes.urls, case.outage)
         self._zero = time.monotonic() - schedule.START_S + 0.5
         for worker in self._workers:
             worker.start(self._zero)
@@ -82,9 +84,12 @@ class Run:
         """Returns the share of the event for which the busiest request thread worked."""
         case, nodes = self._case, self.nodes
         began = nodes.slowdown.busy_s()
-        is_suspension = self._has_event and case.event == "suspension"
-        with nodes.suspended(contacted) if is_suspension else contextlib.nullcontext():
-            self._sleep_until(case.event_s)
+        if self._has_event and case.event == "suspension":
+            since = self._now()
+            with nodes.suspended(contacted):
+                self._sleep_until(case.event_s)
+            self._suspended[contacted] = Period(since, self._now())
+        self._sleep_until(case.event_s)
         return max(now - then for now, then in zip(nodes.slowdown.busy_s(), began, strict=True)) / case.event_s
 
     def _standing(self) -> Snapshot | None:
@@ -92,8 +97,11 @@ class Run:
         expected = schedule.STANDING * len(self._workers)
         return snapshot if len(snapshot.held) == len(snapshot.waiting) == expected else None
 
+    def _now(self) -> float:
+        return time.monotonic() - self._zero
+
     def _sleep_until(self, at_s: float) -> None:
-        time.sleep(max(0, self._zero + at_s - time.monotonic()))
+        time.sleep(max(0, at_s - self._now()))
 
     def _probe(self, url: str) -> list[Probe]:
         client, probes = Client(url, timeout_s=_PROBE_TIMEOUT_S), []
@@ -109,23 +117,27 @@ class Run:
         for worker in self._workers:
             worker.release_held()
 
-        def is_idle() -> bool:
-            is_busy = any(worker.has_open_calls() for worker in self._workers) or nodes.remaining_leases()
-            return not is_busy and not nodes.metrics().get(shedding.OVERLOADED)
-
         deadline = time.monotonic() + _SETTLE_S
-        while not is_idle() and time.monotonic() < deadline:
-            time.sleep(0.5)
-        # A deferred clean-up holds a lease for a moment, so only a lease that stays has leaked.
-        record.leaked = nodes.remaining_leases()
-        while record.leaked and time.monotonic() < deadline:
-            time.sleep(0.1)
-            record.leaked = nodes.remaining_leases()
-        record.calls = [call for worker in self._workers for call in worker.history()]
-        record.counted, record.metrics = nodes.counted(), nodes.metrics()
+        record.metrics, record.granted = nodes.metrics()
+        while True:
+            time.sleep(_SETTLED_FOR_S)
+            if self._has_settled(record) or time.monotonic() > deadline:
+                break
+        record.counted = nodes.counted()
+        record.outages = nodes.outages(time.time() - self._now(), self._suspended)
         record.violations += nodes.errors()
         nodes.kill(*nodes.regions)
         record.violations += safety.log_violations(nodes.binary, self._directory)
+
+    def _has_settled(self, record: Record) -> bool:
+        """Updates the record. The grants must have stopped too, because a deferred cleanup could cause more."""
+        has_open_calls = any(worker.has_open_calls() for worker in self._workers)
+        granted_before = record.granted
+        record.calls = [call for worker in self._workers for call in worker.history()]
+        record.leaked = self.nodes.remaining_leases()
+        record.metrics, record.granted = self.nodes.metrics()
+        is_busy = has_open_calls or record.granted != granted_before or record.metrics.get(shedding.OVERLOADED)
+        return not is_busy and not targets.leaked(self._case, record)
 
 
 def play(case: Case, names: tuple[str, ...], clients: Clients, directory: Path) -> dict[str, Record]:

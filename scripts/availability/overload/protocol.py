@@ -56,6 +56,8 @@ class Result(TypedDict, total=False):
     ended: float
     token: int
     error: str
+    # False if a degraded lease and a granted one may have been swapped. Only their numbers are exact then.
+    is_certain: bool
 
 
 def read_plan(greeting: str, on_finish: Callable[[], object]) -> Plan:

@@ -37,7 +37,8 @@ class Worker:
     def __init__(self) -> None:
         self._finished = asyncio.Event()
         self._ids = itertools.count()
-        self._open: dict[str, tuple[Call, Result, asyncio.Timeout]] = {}
+        # Each request also has its proxy's number of degraded leases at its start.
+        self._open: dict[str, tuple[Call, Result, asyncio.Timeout, int]] = {}
         self._idle: dict[str, list[Connection]] = defaultdict(list)
         self._degraded: Counter[str] = Counter()
 
@@ -51,33 +52,36 @@ class Worker:
     def _now(self) -> float:
         return time.monotonic() - self._plan["zero"]
 
+    def _proxy(self, call: Call) -> str:
+        return self._plan["proxies"][f"{call['instance']}/{call['wait_s']}"]
+
     async def _make(self, call: Call) -> Result:
         name, result = str(next(self._ids)), Result(outcome="failed", sent=self._now())
-        proxy = self._plan["proxies"][f"{call['instance']}/{call['wait_s']}"]
+        proxy = self._proxy(call)
         head = f"POST /v1/chat/completions HTTP/1.1\r\nHost: {proxy}\r\nRateQueue-Lane: {call['lane']}"
         body = json.dumps({"model": call["resource"], "messages": [], "max_tokens": 1, "user": name})
         try:
             async with asyncio.timeout(call["wait_s"] + _TIMEOUT_S) as timeout:
-                self._open[name] = call, result, timeout
+                self._open[name] = call, result, timeout, self._degraded[proxy]
                 response, _ = await self._exchange(proxy, _message(head, body))
             if error := re.search(r"ratequeue-error: (\S+)", response):
-                result["outcome"] = "rejected" if error[1] == "limit-exceeded" else "failed"
+                result["outcome"] = "rejected" if error[1] in ("limit-exceeded", "paused") else "failed"
                 result["error"] = error[1]
         except (OSError, EOFError) as error:
             result["error"] = type(error).__name__
         del self._open[name]
         result.setdefault("received", self._now())
-        if result["outcome"] == "granted" and self._plan["outage"] == "allow" and await self._takes_degraded(proxy):
-            result["outcome"] = "degraded"
         return result
 
-    async def _takes_degraded(self, proxy: str) -> bool:
-        """Only a counter shows degraded leases, so each of its steps is assigned to the next request that ends."""
+    async def _classify(self, proxy: str, result: Result, degraded_before: int) -> None:
+        """Only a counter shows degraded leases, so each of its steps is assigned to the next forwarded request."""
         _, metrics = await self._exchange(proxy, _message(f"GET /_ratequeue/metrics HTTP/1.1\r\nHost: {proxy}"))
         counter = _DEGRADED.search(metrics)
-        is_degraded = counter is not None and int(counter[1]) > self._degraded[proxy]
-        self._degraded[proxy] += is_degraded
-        return is_degraded
+        degraded = int(counter[1]) if counter else 0
+        result["is_certain"] = degraded == degraded_before
+        if degraded > self._degraded[proxy]:
+            self._degraded[proxy] += 1
+            result["outcome"] = "degraded"
 
     async def _exchange(self, proxy: str, request: bytes) -> tuple[str, str]:
         host, port = proxy.split(":")
@@ -102,9 +106,11 @@ class Worker:
                     await self._hold(*found)
                 writer.write(_message("HTTP/1.1 200 OK", _COMPLETION))
 
-    async def _hold(self, call: Call, result: Result, timeout: asyncio.Timeout) -> None:
+    async def _hold(self, call: Call, result: Result, timeout: asyncio.Timeout, degraded_before: int) -> None:
         timeout.reschedule(None)
         result.update({"outcome": "granted", "received": self._now()})
+        if self._plan["outage"] == "allow":
+            await self._classify(self._proxy(call), result, degraded_before)
         await (self._finished.wait() if call["hold_s"] is None else asyncio.sleep(call["hold_s"]))
         result["ended"] = self._now()
 

@@ -42,7 +42,7 @@ class Attempt:
             self.result["token"] = lease.fencing_token
         yield
         self.result["ended"] = self._now()
-        if lease.lost.is_set():
+        if lease.lost.is_set() and not lease.degraded:
             self.result.update({"outcome": "lost", "ended": self.result["received"]})
 
 

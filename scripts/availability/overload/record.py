@@ -21,12 +21,24 @@ class Ended(NamedTuple):
     ended: float = 0
     token: int | None = None
     error: str = ""
+    wait_s: int = 0
+    is_certain: bool = True
 
     @classmethod
     def of(cls, call: Call, result: Result) -> Ended:
-        planned = call["stream"], call["resource"], call["at"]
-        grant = result.get("ended", result["received"]), result.get("token")
-        return cls(*planned, result["outcome"], result["sent"], result["received"], *grant, result.get("error", ""))
+        return cls(
+            stream=call["stream"],
+            resource=call["resource"],
+            at=call["at"],
+            outcome=result["outcome"],
+            sent=result["sent"],
+            received=result["received"],
+            ended=result.get("ended", result["received"]),
+            token=result.get("token"),
+            error=result.get("error", ""),
+            wait_s=call["wait_s"],
+            is_certain=result.get("is_certain", True),
+        )
 
     @property
     def is_granted(self) -> bool:
@@ -39,6 +51,11 @@ class Probe(NamedTuple):
 
     at: float
     status: int
+
+
+class Period(NamedTuple):
+    since: float
+    until: float
 
 
 class Snapshot(NamedTuple):
@@ -64,6 +81,10 @@ class Record:
     batched: dict[str, int] = field(default_factory=dict)
     # The grants that each ample resource has counted at the end.
     counted: dict[str, int] = field(default_factory=dict)
+    # The leases that the nodes have granted on the ample resources, including those that no client received.
+    granted: int = 0
+    # The periods in which the resources' group could not commit, or no node of the clients responded.
+    outages: list[Period] = field(default_factory=list)
     # The leases that each resource still has after the clients have finished.
     leaked: dict[str, int] = field(default_factory=dict)
     # The sums over all nodes of the metrics in shedding.py, at the end.

@@ -8,9 +8,13 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable
 
 from .protocol import RETRY_PAUSE_S, Call, Plan, Result, report
+
+# Enough for ten times a capacity of 50 calls a second, each of which ends within 2 s after a timeout of 5 s.
+_THREADS_MAX = 4096
 
 
 def _pause_before_repeat(plan: Plan, call: Call, result: Result) -> float | None:
@@ -20,8 +24,15 @@ def _pause_before_repeat(plan: Plan, call: Call, result: Result) -> float | None
     return pause_s if until is not None and time.monotonic() + pause_s < plan["zero"] + until else None
 
 
-def play_in_threads(plan: Plan, make: Callable[[Call], Result]) -> None:
+def play_in_threads(plan: Plan, make: Callable[[Call], Result], threads: int = _THREADS_MAX) -> None:
+    """Each free thread takes the next call, and sleeps until its time.
+
+    If no thread is free, the call starts late. It keeps its planned time, so the delay counts as the worker's lag.
+    """
+    calls = deque(enumerate(plan["calls"]))
+
     def run(index: int, call: Call) -> None:
+        time.sleep(max(0, plan["zero"] + call["at"] - time.monotonic()))
         while True:
             result = make(call)
             report({**result, "call": index})
@@ -29,9 +40,17 @@ def play_in_threads(plan: Plan, make: Callable[[Call], Result]) -> None:
                 return
             time.sleep(pause_s)
 
-    for index, call in enumerate(plan["calls"]):
-        time.sleep(max(0, plan["zero"] + call["at"] - time.monotonic()))
-        threading.Thread(target=run, args=(index, call), daemon=True).start()
+    def work() -> None:
+        while True:
+            try:
+                index, call = calls.popleft()
+            except IndexError:
+                return
+            run(index, call)
+
+    # All threads start now, because starting one under load takes longer than the interval between two calls.
+    for _ in range(min(threads, len(calls))):
+        threading.Thread(target=work, daemon=True).start()
     threading.Event().wait()
 
 

@@ -3,6 +3,7 @@
 
     scripts/availability/overload/sweep.py --seeds 40
     scripts/availability/overload/sweep.py --seed 7 --keep
+    scripts/availability/overload/sweep.py --seed 7 12 --no-oracle
     scripts/availability/overload/sweep.py --event retry_loop --event-s 20 --client-tasks 1024
     scripts/availability/overload/sweep.py --event surge --factor 2 --nodes 3 --client asyncio
 
@@ -19,7 +20,7 @@ import shutil
 import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field, fields
+from dataclasses import fields
 from functools import partial
 from http.client import HTTPException
 from pathlib import Path
@@ -29,11 +30,12 @@ sys.path[:1] = [str(_ROOT / path) for path in ("scripts", "tests/testnet")]
 
 from launcher import Failed, end_on_signals  # noqa: E402
 
-from availability.overload import targets  # noqa: E402
 from availability.overload.cases import CHOICES, Case, draw  # noqa: E402
 from availability.overload.clients import PYTHON, TYPESCRIPT_MODULES, Clients  # noqa: E402
 from availability.overload.play import play  # noqa: E402
+from availability.overload.record import Record  # noqa: E402
 from availability.overload.slowdown import MODELS  # noqa: E402
+from availability.overload.verdict import Verdict  # noqa: E402
 from availability.targets import Figure  # noqa: E402
 
 _MISSES_MAX = 0.05
@@ -47,34 +49,24 @@ _NUMBERS = {
 }
 
 
-@dataclass
-class Verdict:
-    directory: Path
-    figures: list[Figure] = field(default_factory=list)
-    notes: list[str] = field(default_factory=list)
-    violations: list[str] = field(default_factory=list)
-
-    @property
-    def is_met(self) -> bool:
-        return not self.violations and all(figure.is_met for figure in self.figures)
-
-
 def _run_case(args: argparse.Namespace, clients: Clients, case: Case) -> Verdict:
-    verdict = Verdict(Path(tempfile.mkdtemp(prefix=f"overload-{case.seed}-")))
-    names = ("run",) if args.recovery_only else ("run", "oracle")
+    names = ("run",) if args.recovery_only or args.no_oracle else ("run", "oracle")
+    verdict = Verdict()
+    directories: list[Path] = []
+
+    def play_once() -> dict[str, Record]:
+        directories.append(Path(tempfile.mkdtemp(prefix=f"overload-{case.seed}-")))
+        return play(case, names, clients, directories[-1])
+
     try:
-        records = play(case, names, clients, verdict.directory)
+        verdict.reach(case, play_once, args.recovery_only)
     except (Failed, OSError, HTTPException) as error:
-        verdict.figures.append(Figure(f"the run did not finish: {error!r}", False))
-        return verdict
-    verdict.figures += (
-        [targets.recovery(case, records["run"])] if args.recovery_only else targets.judge(case, **records)
-    )
-    verdict.notes += targets.describe(case, records["run"])
-    for name in sorted(records):
-        verdict.violations += [f"{name}: {text}" for text in targets.violations(case, records[name])]
-    if verdict.is_met and not args.keep:
-        shutil.rmtree(verdict.directory)
+        verdict.figures["unfinished"] = Figure(f"the run did not finish: {error!r}", False)
+    for directory in directories:
+        if verdict.missed or args.keep:
+            verdict.notes.append(f"kept {directory}")
+        else:
+            shutil.rmtree(directory)
     return verdict
 
 
@@ -85,6 +77,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--seeds", type=int, default=1, help="the number of seeds from each --seed")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="the most seeds at a time")
     parser.add_argument("--keep", action="store_true", help="keep the logs and records of seeds that pass, too")
+    parser.add_argument("--no-oracle", action="store_true", help="run no oracle, and judge the targets that need none")
     parser.add_argument(
         "--recovery-only", action="store_true", help="for a busy machine: judge only recovery and the guarantees"
     )
@@ -123,11 +116,9 @@ def _prepare(args: argparse.Namespace, cases: list[Case], directory: Path) -> Cl
 
 
 def _show(case: Case, verdict: Verdict) -> None:
-    lines = [f"{'ok' if figure.is_met else 'MISSED':6}  {figure.text}" for figure in verdict.figures]
+    lines = [f"{'ok' if figure.is_met else 'MISSED':6}  {figure.text}" for figure in verdict.figures.values()]
     lines += [f"VIOLATION  {text}" for text in verdict.violations]
     lines += [f"{'':6}  {text}" for text in verdict.notes]
-    if verdict.directory.exists():
-        lines.append(f"kept {verdict.directory}")
     print(case, *lines, sep="\n  ", flush=True)
 
 
@@ -140,13 +131,17 @@ def main() -> int:
     # A blocking client has a connection for each open call.
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    missed, violations = [], 0
+    verdicts: list[tuple[Case, Verdict]] = []
     with tempfile.TemporaryDirectory(prefix="overload-clients-") as directory, ThreadPoolExecutor(args.jobs) as pool:
         run_case = partial(_run_case, args, _prepare(args, cases, Path(directory)))
         for case, verdict in zip(cases, pool.map(run_case, cases), strict=True):
             _show(case, verdict)
-            missed += [] if verdict.is_met else [case.seed]
-            violations += len(verdict.violations)
+            verdicts.append((case, verdict))
+    print()
+    for case, verdict in verdicts:
+        print(case.brief, ", ".join(verdict.missed) or "ok", sep="  ")
+    missed = [case.seed for case, verdict in verdicts if verdict.missed]
+    violations = sum(len(verdict.violations) for _, verdict in verdicts)
     print(f"met in {len(cases) - len(missed)} of {len(cases)} seeds, missed in {missed}, violations: {violations}")
     return int(violations > 0 or len(missed) > _MISSES_MAX * len(cases))
 

@@ -46,7 +46,7 @@ async function hold(lease: Lease, call: Call) {
   const token = lease.expiresInMs > 0 ? lease.fencingToken : undefined;
   if (call.hold_s !== 0) await (call.hold_s === null ? finished : sleep(call.hold_s * 1000));
   const result =
-    lease.expiresInMs > 0
+    lease.degraded || lease.expiresInMs > 0
       ? { outcome: lease.degraded ? "degraded" : "granted", received, ended: now(), token }
       : { outcome: "lost", received, ended: received, token };
   await lease[Symbol.asyncDispose]();
