@@ -215,7 +215,7 @@ mod tests {
 }
 
 /// The value of the [header](crate::header::CANCEL) that cancels an acquire by its idempotency key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Cancel {
     /// No work began, and the key is not used again. Its lease costs nothing, and a late original gets
     /// none.

@@ -64,15 +64,17 @@ fn retry(problem: &Problem) -> String {
 
 fn exit(problem: &Problem) -> Exit {
     use ErrorCode::{
-        Forbidden, LimitExceeded, Paused, QueueFull, Unauthenticated, Unknown, WaitTimeout,
+        Forbidden, LimitExceeded, Paused, QueueFull, TooManyRequests, Unauthenticated, Unknown,
+        WaitTimeout,
     };
 
     if matches!(problem.code, Unauthenticated | Forbidden) {
         return Exit::NotAllowed;
     }
     // An unknown 429 also means "not now".
-    let is_temporary = matches!(problem.code, WaitTimeout | LimitExceeded | QueueFull | Paused)
-        || (problem.code == Unknown && problem.status == 429);
+    let is_temporary =
+        matches!(problem.code, WaitTimeout | LimitExceeded | QueueFull | Paused | TooManyRequests)
+            || (problem.code == Unknown && problem.status == 429);
     if is_temporary { Exit::WaitRanOut } else { Exit::Refused }
 }
 

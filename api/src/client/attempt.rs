@@ -10,14 +10,16 @@ use serde_json::value::RawValue;
 use super::batch::Item;
 use super::error::Unavailable;
 use super::nodes::subject_of;
-use super::overload::Overload;
 use super::tls::{is_certificate_error, reason};
-use super::{Client, ClientError};
+use super::{Client, ClientError, millis};
+use crate::acquire::Cancel;
 use crate::error::{ErrorCode, Problem};
 use crate::header;
 
 /// A node that has not responded this long after the end of a long poll counts as hung.
 const HUNG_AFTER: Duration = Duration::from_millis(500);
+/// A timeout is no sign of dead connections if the node has responded this recently.
+const RESPONSIVE_FOR: Duration = Duration::from_secs(1);
 
 /// A request, identical in every attempt.
 #[derive(Debug)]
@@ -35,6 +37,12 @@ pub(super) struct Request<'a> {
     pub is_queued: bool,
     /// The request as a batch item, if it may be batched.
     pub item: Option<Item>,
+    /// The request waits briefly for others to batch with.
+    pub lingers: bool,
+    /// Sends `RateQueue-Deadline-Ms`.
+    pub deadline: Option<Duration>,
+    /// Sends `RateQueue-Cancel`.
+    pub cancel: Option<Cancel>,
     /// Sends `If-None-Match: *`.
     pub create_only: bool,
     /// Sends `If-Match` with this version.
@@ -45,8 +53,6 @@ pub(super) struct Request<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TimeShare {
     Half,
-    /// Replaces `Half` at a node where another attempt would only add load.
-    All,
     /// For extends, where a failure of all attempts loses the lease.
     Third,
     /// A fixed timeout, for cluster operations that only one node can perform.
@@ -75,6 +81,9 @@ impl<'a> Request<'a> {
             hold,
             is_queued: false,
             item: None,
+            lingers: false,
+            deadline: None,
+            cancel: None,
             create_only: false,
             version: None,
         })
@@ -218,8 +227,7 @@ impl Drop for HangDetector<'_> {
     fn drop(&mut self) {
         if !self.is_over && Instant::now() >= self.hung_at {
             self.client.nodes.silent(self.url);
-            self.client.nodes.overload(self.url, Overload::record_late);
-            self.client.reset_connections(self.url);
+            self.client.reset_unless_responsive(self.url);
         }
     }
 }
@@ -245,19 +253,19 @@ impl Client {
         detector.is_over = true;
         match &outcome {
             Ok(response) => self.warnings.emit_from(&response.body),
-            Err(AttemptError { cause: Cause::TimedOut, .. }) => {
-                self.nodes.overload(url, Overload::record_late);
-                self.reset_connections(url);
+            Err(AttemptError { cause: Cause::TimedOut, .. }) => self.reset_unless_responsive(url),
+            Err(AttemptError { cause: Cause::Disconnected, .. }) => self.connector.reset(),
+            Err(AttemptError { cause: Cause::Transient { is_busy: true, .. }, .. }) => {
+                self.nodes.record_busy();
             }
-            Err(AttemptError { cause: Cause::Disconnected, .. }) => self.reset_connections(url),
             Err(_) => {}
         }
         outcome
     }
 
-    /// Closes the idle connections after a failure, unless the node is only slow.
-    fn reset_connections(&self, url: &str) {
-        if !self.nodes.overload(url, |node, now| node.is_slow(now)) {
+    /// Closes the idle connections after a timeout, unless the node is only slow.
+    fn reset_unless_responsive(&self, url: &str) {
+        if self.nodes.responded(url).is_none_or(|at| at.elapsed() >= RESPONSIVE_FOR) {
             self.connector.reset();
         }
     }
@@ -287,9 +295,8 @@ impl Client {
             failure(cause, ClientError::Unavailable(why))
         };
 
-        let is_reserved = call.is_for_lease() && self.nodes.is_overloaded(url);
         let response = self.send(|shared| {
-            let reserved = is_reserved.then(|| self.connector.reserved()).flatten();
+            let reserved = call.is_for_lease().then(|| self.connector.reserved()).flatten();
             build(reserved.as_ref().unwrap_or(shared), call, url, timeout)
         });
         let response = response.await.map_err(lost)?;
@@ -302,7 +309,10 @@ impl Client {
         // A gateway's error is no sign of the node behind it.
         if !matches!(outcome, Err(AttemptError { cause: Cause::Gateway, .. })) {
             self.nodes.mark_up(url, sent);
-            self.nodes.overload(url, Overload::record_response);
+        }
+        let is_from_node = outcome.as_ref().err().is_none_or(|it| it.error.code().is_some());
+        if is_from_node && !status.is_server_error() {
+            self.nodes.record_response(url);
         }
         if let (Some(leader), Some(subject)) = (leader, &call.subject)
             && !self.nodes.is_outdated(sent)
@@ -350,6 +360,12 @@ fn build(
         .request(call.method.clone(), format!("{url}{}", call.path))
         .timeout(timeout)
         .header(header::IDEMPOTENCY_KEY, call.key);
+    if let Some(deadline) = call.deadline {
+        request = request.header(header::DEADLINE, millis(deadline));
+    }
+    if let Some(cancel) = call.cancel {
+        request = request.header(header::CANCEL, cancel.as_str());
+    }
     if call.create_only {
         request = request.header("if-none-match", "*");
     }

@@ -1,12 +1,10 @@
 //! Releases that no caller waits for.
 
-use std::sync::Arc;
-
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
 use super::Client;
-use super::deferred::Deferred;
+use super::cleanup::Cleanups;
 
 /// Releases that may wait for the end of an outage.
 const RETRIES_MAX: usize = 10_000;
@@ -22,7 +20,7 @@ pub(super) struct Background {
     /// The releases on which a bill may depend. The others must not displace them.
     pub billed: Retrying,
     pub unbilled: Retrying,
-    pub deferred: Arc<Deferred>,
+    pub cleanups: Cleanups,
 }
 
 /// The bounds of the releases that are retried.
@@ -62,7 +60,6 @@ impl Client {
     /// release, and so does [`Held::release_in_background`](super::Held::release_in_background).
     /// So may an acquire or a release that fails while its node is overloaded or unavailable.
     pub async fn flush(&self) {
-        let _hurry = self.background.deferred.hurry();
         // A release that is still running has no caller to report to, and its lease expires.
         let _ = tokio::time::timeout(self.timeout, self.background.tasks.closed()).await;
     }

@@ -2,7 +2,8 @@
 //!
 //! Each request queues itself, yields to the runtime once, and flushes the queue. A lone request is
 //! sent as it is, and several go out as one batch. No request waits for others, yet a thousand
-//! concurrent tasks need only a few connections.
+//! concurrent tasks need only a few connections. The exception is the poll of a parked waiter, which
+//! [lingers](LINGER) instead of yielding.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,6 +18,7 @@ use tokio::sync::{oneshot, watch};
 use super::attempt::{AttemptError, AttemptResult, Cause, Request, TimeShare};
 use super::error::Unavailable;
 use super::{Client, ClientError};
+use crate::acquire::Cancel;
 use crate::batch::Batch;
 use crate::caps::{BATCH_ITEMS_MAX, BODY_BYTES_MAX};
 
@@ -24,6 +26,8 @@ use crate::caps::{BATCH_ITEMS_MAX, BODY_BYTES_MAX};
 const ENVELOPE_BYTES: usize = 1_024;
 /// Extra time for an item, so that the batch's own timeout error arrives first.
 const TIMEOUT_GRACE: Duration = Duration::from_millis(100);
+/// Time in which the polls of thousands of waiters join the same batches.
+const LINGER: Duration = Duration::from_millis(50);
 
 /// A request encoded as a batch item.
 #[derive(Debug, Clone)]
@@ -48,12 +52,15 @@ struct BatchKey {
     url: String,
     path: &'static str,
     subject: Option<String>,
+    lingers: bool,
+    cancel: Option<Cancel>,
 }
 
 #[derive(Debug)]
 struct Queued {
     body: Box<RawValue>,
     timeout: Duration,
+    deadline: Option<Duration>,
     /// Receives the result, or `None` if the request must be sent alone.
     reply: oneshot::Sender<Option<AttemptResult>>,
 }
@@ -178,14 +185,18 @@ impl Client {
             return self.exchange(call, url, timeout, sent).await;
         }
 
-        let batch_key =
-            BatchKey { url: url.to_owned(), path: item.path, subject: call.subject.clone() };
+        let (subject, lingers, cancel) = (call.subject.clone(), call.lingers, call.cancel);
+        let batch_key = BatchKey { url: url.to_owned(), path: item.path, subject, lingers, cancel };
         // Dropped after `result`, so that a cancelled request is not sent.
         let flush = FlushGuard { client: self, batch_key };
         let (reply, result) = oneshot::channel();
-        let queued = Queued { body: item.body.clone(), timeout, reply };
+        let queued = Queued { body: item.body.clone(), timeout, deadline: call.deadline, reply };
         self.batcher.lock().queued.entry(flush.batch_key.clone()).or_default().push(queued);
-        tokio::task::yield_now().await;
+        if lingers {
+            tokio::time::sleep(LINGER).await;
+        } else {
+            tokio::task::yield_now().await;
+        }
         drop(flush);
 
         // The batch may have a longer timeout than this request.
@@ -209,15 +220,19 @@ impl Client {
 
     /// Sends one batch and delivers each result.
     async fn send_batch(&self, batch_key: BatchKey, part: Vec<Queued>) {
-        let BatchKey { url, path, subject } = batch_key;
+        let BatchKey { url, path, subject, cancel, .. } = batch_key;
         let timeout = part.iter().map(|queued| queued.timeout).max().unwrap_or_default();
+        let deadline = part.iter().filter_map(|queued| queued.deadline).min();
         let (items, reply): (Vec<_>, Vec<_>) =
             part.into_iter().map(|queued| (queued.body, queued.reply)).unzip();
 
         let (key, sent) = (Self::new_key(), Instant::now());
         let outcome =
             match Request::new(Method::POST, path, &key, Some(&Batch { items }), TimeShare::Half) {
-                Ok(call) => self.exchange(&Request { subject, ..call }, &url, timeout, sent).await,
+                Ok(call) => {
+                    let call = Request { subject, deadline, cancel, ..call };
+                    self.exchange(&call, &url, timeout, sent).await
+                }
                 Err(error) => Err(error.into()),
             };
         if let Err(failure) = &outcome

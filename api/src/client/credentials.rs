@@ -110,8 +110,8 @@ impl Connector {
         lock(&self.current).clone()
     }
 
-    /// Returns the pool for extends and releases at an overloaded node. Acquires take all connections
-    /// of the other pool there, and close each one on which they time out.
+    /// Returns the pool for extends and releases. At an overloaded node, acquires take all connections
+    /// of the other pool, and close each one on which they time out.
     pub fn reserved(&self) -> Option<reqwest::Client> {
         let (current, mut reserved) = (lock(&self.current), lock(&self.reserved));
         if reserved.is_none() {

@@ -15,7 +15,8 @@
 //! # Errors
 //! A request fails with [`ClientError::Problem`] when the server rejects it, and with
 //! [`ClientError::Unavailable`] when no node completes it in time. The latter says whether the
-//! request may have taken effect.
+//! request may have taken effect. An acquire fails that way only in an outage. If the nodes are
+//! merely overloaded, it is rejected when its wait is over.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -36,9 +37,9 @@ mod acquire;
 mod attempt;
 mod background;
 mod batch;
+mod cleanup;
 mod cluster;
 mod credentials;
-mod deferred;
 mod edit;
 mod ending;
 mod error;
@@ -46,7 +47,8 @@ mod events;
 mod held;
 mod keys;
 mod nodes;
-mod overload;
+mod outage;
+mod patience;
 mod probes;
 mod read;
 mod report;
@@ -54,9 +56,12 @@ mod request;
 mod resources;
 mod retry;
 mod stream;
+mod target;
 mod templates;
+mod timer;
 mod tls;
 mod urls;
+mod waiters;
 mod warnings;
 
 pub use acquire::Acquisition;
@@ -74,6 +79,7 @@ pub use request::LeaseRequest;
 use retry::Retries;
 pub use stream::ByteStream;
 use tls::Trust;
+use waiters::Waiters;
 use warnings::Warnings;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -88,6 +94,7 @@ pub struct Client {
     /// The URLs as given. Those without a scheme get `https` once a CA is set.
     given_urls: Arc<str>,
     batcher: Arc<Batcher>,
+    waiters: Arc<Waiters>,
     background: Arc<Background>,
     api_key: Arc<ApiKey>,
     warnings: Arc<Warnings>,
@@ -115,6 +122,7 @@ impl Client {
             nodes: Arc::new(Nodes::new(urls)),
             given_urls,
             batcher: Arc::default(),
+            waiters: Arc::default(),
             background: Arc::default(),
             api_key: Arc::new(ApiKey::fixed(api_key)?),
             warnings: Arc::default(),
@@ -252,6 +260,10 @@ impl Client {
             None => retries,
         }
     }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Formats an optional query parameter as `&name=value`.

@@ -4,14 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use super::overload::Overload;
-
 /// Maximum number of cached leader hints. An eviction costs one forwarded request.
 const SUBJECTS_MAX: usize = 1_024;
 /// A suspect node is probed this often while responses name it as the leader.
 const SUSPECT_PROBE_INTERVAL: Duration = Duration::from_secs(2);
-/// The shortest time between two checks of all nodes.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The shortest time from the end of a health check to the next one of the same node.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a failed health check counts as evidence of an outage.
 const CHECK_VALID_FOR: Duration = Duration::from_secs(5);
 /// After a failover, the earlier URLs are probed this often. They may be in a nearer region.
@@ -42,9 +40,12 @@ struct State {
     reached: BTreeMap<usize, Instant>,
     /// The time of each unreachable node's last health check.
     unreachable: BTreeMap<usize, Instant>,
-    overload: BTreeMap<usize, Overload>,
-    /// The earliest time for the next check of all nodes.
-    check_at: Option<Instant>,
+    /// The time of each node's last response below 500. Unlike `reached`, it ignores gateways.
+    responded: BTreeMap<usize, Instant>,
+    /// The time of the last `too-many-requests`.
+    busy: Option<Instant>,
+    /// The earliest time for each node's next health check.
+    check_at: BTreeMap<usize, Instant>,
     /// The time of the next probe, from a failover until the first URL works again.
     failback_at: Option<Instant>,
     /// The time of the last failback.
@@ -134,14 +135,21 @@ impl Nodes {
         self.urls.get(at).cloned()
     }
 
-    /// Returns true if all nodes may be checked again.
-    pub fn take_check(&self, now: Instant) -> bool {
-        let Ok(mut state) = self.state.lock() else { return false };
-        let is_due = state.check_at <= Some(now);
+    /// Returns true if a node may be checked again. The check ends with [`Nodes::end_check`], or
+    /// after `timeout`.
+    pub fn take_check(&self, url: &str, now: Instant, timeout: Duration) -> bool {
+        let Some((at, mut state)) = self.lock_for(url) else { return false };
+        let is_due = state.check_at.get(&at) <= Some(&now);
         if is_due {
-            state.check_at = Some(now + CHECK_INTERVAL);
+            state.check_at.insert(at, now + timeout);
         }
         is_due
+    }
+
+    pub fn end_check(&self, url: &str) {
+        if let Some((at, mut state)) = self.lock_for(url) {
+            state.check_at.insert(at, Instant::now() + CHECK_INTERVAL);
+        }
     }
 
     /// Records a response. Only a request that was sent after the node's last failure shows a
@@ -167,18 +175,27 @@ impl Nodes {
         }
     }
 
-    /// Reads or updates the recent attempts at a node.
-    pub fn overload<T: Default>(
-        &self,
-        url: &str,
-        access: impl FnOnce(&mut Overload, Instant) -> T,
-    ) -> T {
-        let Some((at, mut state)) = self.lock_for(url) else { return T::default() };
-        access(state.overload.entry(at).or_default(), Instant::now())
+    /// Records a response below 500 that came from the node itself.
+    pub fn record_response(&self, url: &str) {
+        if let Some((at, mut state)) = self.lock_for(url) {
+            state.responded.insert(at, Instant::now());
+        }
     }
 
-    pub fn is_overloaded(&self, url: &str) -> bool {
-        self.overload(url, |node, now| node.applies(now))
+    /// Returns the time of the last such response.
+    pub fn responded(&self, url: &str) -> Option<Instant> {
+        self.lock_for(url).and_then(|(at, state)| state.responded.get(&at).copied())
+    }
+
+    pub fn record_busy(&self) {
+        if let Ok(mut state) = self.state.lock() {
+            state.busy = Some(Instant::now());
+        }
+    }
+
+    /// Returns the time at which a node last responded with `too-many-requests`.
+    pub fn last_busy(&self) -> Option<Instant> {
+        self.state.lock().ok()?.busy
     }
 
     pub fn are_all_unreachable(&self) -> bool {

@@ -1,36 +1,48 @@
 //! The probes of nodes, which no request waits for. An idle client sends none.
 //!
 //! `/readyz` decides whether the client returns to a node. `/healthz` decides whether a node is
-//! reachable at all. The timeout of an acquire cannot show that, because a healthy node is silent
-//! too while it waits for a lost region.
+//! reachable at all. The timeout of an acquire cannot show that, because the node may only be slow.
 
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
+use tokio::time::timeout;
 
 use super::Client;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
+/// A node fails a health check after the first time, but a response until the second still counts.
+const HEALTH_OVERDUE: Duration = Duration::from_secs(1);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Round trips for DNS, TCP, TLS and the probe itself.
 const ROUND_TRIPS: u32 = 5;
 
 impl Client {
-    /// Starts a health check of all nodes in the background, at most every 2 s. Call it when a
-    /// request is overdue, and read the result from [`Client::is_unreachable`]. Outside a Tokio
-    /// runtime it does nothing.
+    /// Starts a health check of each node in the background, unless one is running or has ended in
+    /// the last 250 ms. Read the result from [`Client::is_unreachable`]. Outside a Tokio runtime it
+    /// does nothing.
     pub fn check_nodes(&self) {
-        if let Ok(runtime) = Handle::try_current()
-            && self.nodes.take_check(Instant::now())
-        {
-            for url in self.urls() {
-                let (client, url, sent) = (self.clone(), url.clone(), Instant::now());
-                runtime.spawn(async move {
-                    let has_passed = client.passes(&url, "/healthz", HEALTH_TIMEOUT).await;
-                    client.nodes.record_check(&url, sent, has_passed);
-                });
+        let Ok(runtime) = Handle::try_current() else { return };
+        for url in self.urls() {
+            if self.nodes.take_check(url, Instant::now(), self.with_distance(HEALTH_TIMEOUT)) {
+                runtime.spawn(self.clone().check_health(url.clone()));
             }
         }
+    }
+
+    async fn check_health(self, url: String) {
+        let (sent, mut probe) =
+            (Instant::now(), pin!(self.passes(&url, "/healthz", HEALTH_TIMEOUT)));
+        let has_passed = match timeout(self.with_distance(HEALTH_OVERDUE), &mut probe).await {
+            Ok(has_passed) => has_passed,
+            Err(_) => {
+                self.nodes.record_check(&url, sent, false);
+                probe.await
+            }
+        };
+        self.nodes.record_check(&url, sent, has_passed);
+        self.nodes.end_check(&url);
     }
 
     /// Returns true if every node has failed a [health check](Client::check_nodes) in the last 5 s,
@@ -68,9 +80,17 @@ impl Client {
     }
 
     async fn passes(&self, url: &str, path: &str, timeout: Duration) -> bool {
-        let timeout = timeout + self.round_trip * ROUND_TRIPS;
+        let timeout = self.with_distance(timeout);
         let probe = self.connector.get().1.get(format!("{url}{path}")).timeout(timeout);
+        let Ok(status) = probe.send().await.map(|response| response.status()) else { return false };
+        if status.is_success() {
+            self.nodes.record_response(url);
+        }
         // A gateway may hide the path.
-        probe.send().await.is_ok_and(|response| !response.status().is_server_error())
+        !status.is_server_error()
+    }
+
+    fn with_distance(&self, timeout: Duration) -> Duration {
+        timeout + self.round_trip * ROUND_TRIPS
     }
 }

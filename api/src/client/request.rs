@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::acquire::Acquisition;
 use super::held::Held;
-use super::{Client, ClientError};
+use super::target::Target;
+use super::{Client, ClientError, millis};
 use crate::acquire::AcquireRequest;
 use crate::lease::{Lease, Load};
 
@@ -16,6 +17,7 @@ pub struct LeaseRequest<'a> {
     resources: Vec<String>,
     options: AcquireRequest,
     key: Option<String>,
+    outage_after: Option<Duration>,
 }
 
 impl Client {
@@ -28,7 +30,8 @@ impl Client {
     /// same placement. The lease's `resource` names the one that was charged.
     pub fn request_any(&self, resources: &[impl AsRef<str>]) -> LeaseRequest<'_> {
         let resources = resources.iter().map(|name| name.as_ref().to_owned()).collect();
-        LeaseRequest { client: self, resources, options: AcquireRequest::default(), key: None }
+        let options = AcquireRequest::default();
+        LeaseRequest { client: self, resources, options, key: None, outage_after: None }
     }
 }
 
@@ -81,6 +84,15 @@ impl LeaseRequest<'_> {
         self
     }
 
+    /// Fails with [`ClientError::Unavailable`] once every attempt has failed for `window`, also in the
+    /// queue, and checks the nodes' health meanwhile. Use this to build an outage mode.
+    ///
+    /// By default the window is the client's timeout, and a waiter keeps trying until its wait is over.
+    pub fn outage_after(mut self, window: Duration) -> Self {
+        self.outage_after = Some(window);
+        self
+    }
+
     /// Acquires the lease, and renews it until it is released or dropped. On failure, or if the
     /// future is dropped, the queue position or lease is given up. Requires a Tokio runtime.
     pub async fn hold(self) -> Result<Held, ClientError> {
@@ -96,10 +108,7 @@ impl LeaseRequest<'_> {
     /// start now.
     #[must_use]
     pub fn start(self) -> Acquisition {
-        Acquisition::new(self.client, self.resources, self.options, self.key)
+        let target = Target::new(self.client, self.resources, self.options, self.key);
+        Acquisition::new(target, self.outage_after)
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -6,11 +6,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use rand::RngExt;
-use reqwest::{Method, StatusCode};
+use reqwest::Method;
 
-use super::attempt::{AttemptError, AttemptResult, Cause, Request, Response, TimeShare};
+use super::attempt::{AttemptError, Cause, Request, Response, TimeShare};
 use super::error::Unavailable;
-use super::overload::Overload;
 use super::{Client, ClientError};
 use crate::error::ErrorCode;
 
@@ -23,11 +22,11 @@ const IDLE_MIN: Duration = Duration::from_millis(500);
 /// Minimum length of a long poll after such a disconnect.
 const HOLD_MIN: Duration = Duration::from_secs(1);
 /// Maximum timeout of an attempt, excluding the long poll.
-const TRY_MAX: Duration = Duration::from_secs(4);
+pub(super) const TRY_MAX: Duration = Duration::from_secs(4);
 /// Minimum timeout of an attempt.
-const TRY_MIN: Duration = Duration::from_millis(200);
+pub(super) const TRY_MIN: Duration = Duration::from_millis(200);
 /// No attempt starts with less time than this left.
-const LAST_TRY_MIN: Duration = Duration::from_millis(50);
+pub(super) const LAST_TRY_MIN: Duration = Duration::from_millis(50);
 /// Timeout of a request that only one node can serve.
 const ONE_NODE_MAX: Duration = Duration::from_secs(10);
 /// Round trips for a new TLS connection and a request that commits once in the global group.
@@ -72,7 +71,6 @@ pub(super) fn hold_after_disconnect(hold: Duration, elapsed: Duration) -> Durati
 fn try_timeout(share: TimeShare, hold: Duration, left: Duration) -> Duration {
     let part = match share {
         TimeShare::Half => left / 2,
-        TimeShare::All => left,
         TimeShare::Third => left / 3,
         TimeShare::OneNode => return ONE_NODE_MAX + hold,
     };
@@ -89,18 +87,27 @@ pub(super) fn required_delay(error: &ClientError) -> Duration {
     Duration::ZERO
 }
 
-fn is_rejection_by_limit(failure: &AttemptError) -> bool {
-    failure.error.budget().is_some()
-        || failure.status == Some(StatusCode::TOO_MANY_REQUESTS)
-            && failure.error.is_end_of_acquire()
+/// The pause before a retry.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pause {
+    /// The delay that the server asked for.
+    pub required: Duration,
+    /// The same with backoff and jitter.
+    pub chosen: Duration,
 }
 
 /// Exponential backoff with 50 % jitter.
 #[derive(Debug)]
-struct Backoff(Duration);
+pub(super) struct Backoff(Duration);
+
+impl Default for Backoff {
+    fn default() -> Self {
+        Self(BACKOFF_MIN)
+    }
+}
 
 impl Backoff {
-    fn pause(&mut self) -> Duration {
+    pub fn pause(&mut self) -> Duration {
         let pause = self.0.mul_f64(rand::rng().random_range(0.5..1.5));
         self.0 = (self.0 * 2).min(BACKOFF_MAX);
         pause
@@ -110,7 +117,7 @@ impl Backoff {
 /// The retry state of one request.
 #[derive(Debug)]
 pub(super) struct Retries {
-    until: Instant,
+    pub until: Instant,
     backoff: Backoff,
     tried: BTreeSet<String>,
     /// False once any attempt may have had an effect.
@@ -159,11 +166,16 @@ impl Retries {
     }
 
     /// Returns the timeout of the next attempt.
-    fn timeout(&self, call: &Request<'_>, share: TimeShare) -> Duration {
+    pub fn timeout(&self, call: &Request<'_>) -> Duration {
         let further = if call.method == Method::POST { 0 } else { DEFINITION_ROUND_TRIPS };
         let hold = call.hold + self.round_trip * further;
         let left = self.until.saturating_duration_since(Instant::now());
-        let timeout = try_timeout(share, hold, left);
+        let timeout = if call.is_queued {
+            // The long poll itself must not use up the time for other nodes.
+            hold + try_timeout(call.share, Duration::ZERO, left.saturating_sub(hold))
+        } else {
+            try_timeout(call.share, hold, left)
+        };
         match self.failover {
             Some(failover) if self.tried.len() + 1 < failover.nodes => {
                 timeout.min(hold + failover.attempt + self.round_trip * REQUEST_ROUND_TRIPS)
@@ -173,7 +185,7 @@ impl Retries {
     }
 
     /// Returns the deadline, which is earlier while no node accepts connections.
-    fn give_up_at(&self) -> Instant {
+    pub fn give_up_at(&self) -> Instant {
         match self.failover {
             Some(failover) if self.never_connected && self.tried.len() >= failover.nodes => {
                 failover.until.min(self.until)
@@ -190,10 +202,27 @@ impl Retries {
         url: &str,
         failure: AttemptError,
     ) -> Result<(), ClientError> {
+        let pause = self.record(client, call, url, failure)?;
+        let left = self.give_up_at().saturating_duration_since(Instant::now());
+        if left <= pause.required.saturating_add(LAST_TRY_MIN) {
+            return Err(ClientError::Unavailable(self.unavailable(client)));
+        }
+        tokio::time::sleep(pause.chosen.min(left - LAST_TRY_MIN)).await;
+        Ok(())
+    }
+
+    /// Records a failed attempt, and chooses the node for the next. Fails if the error is final.
+    pub fn record(
+        &mut self,
+        client: &Client,
+        call: &Request<'_>,
+        url: &str,
+        failure: AttemptError,
+    ) -> Result<Pause, ClientError> {
         let Some(node) = retry_target(failure.cause, failure.elapsed, call.is_queued) else {
             return Err(failure.error);
         };
-        let delay = required_delay(&failure.error);
+        let required = required_delay(&failure.error);
         self.no_effect &= failure.cause.no_effect();
         self.never_connected &= failure.cause == Cause::NotConnected;
         let had_no_time = failure.cause == Cause::TimedOut && failure.elapsed < TRY_MIN;
@@ -212,26 +241,21 @@ impl Retries {
             }
         }
 
-        let left = self.give_up_at().saturating_duration_since(Instant::now());
-        if left <= delay.saturating_add(LAST_TRY_MIN) {
-            return Err(self.unavailable(client));
-        }
-        let pause = if self.skips_backoff(client, node, failure.cause) {
+        let chosen = if self.skips_backoff(client, node, failure.cause) {
             Duration::ZERO
         } else {
             // The jitter on top keeps throttled clients from retrying all at once.
-            delay + self.backoff.pause()
+            required + required.mul_f64(rand::rng().random_range(0.0..0.5)) + self.backoff.pause()
         };
-        tokio::time::sleep(pause.min(left - LAST_TRY_MIN)).await;
-        Ok(())
+        Ok(Pause { required, chosen })
     }
 
-    fn unavailable(&self, client: &Client) -> ClientError {
+    pub fn unavailable(&self, client: &Client) -> Unavailable {
         let all = client.nodes.all();
-        ClientError::Unavailable(match &self.why {
+        match &self.why {
             Some(why) => Unavailable::new(self.no_effect, why, all),
             None => Unavailable::silent(self.no_effect, "no node was tried", all),
-        })
+        }
     }
 
     /// A waiter reconnects at once to keep its position. After an attempt without effect, an
@@ -244,33 +268,6 @@ impl Retries {
 }
 
 impl Client {
-    /// Makes one attempt. At a node that deserves patience it gets all of the time that is left, but
-    /// a failover timeout still applies. Extends and long polls keep their shares, because a lease or
-    /// a queue position depends on them. `is_acquire` is false for a cleanup.
-    pub(super) async fn next_attempt(
-        &self,
-        call: &Request<'_>,
-        url: &str,
-        retries: &Retries,
-        is_acquire: bool,
-    ) -> AttemptResult {
-        let is_patient = call.share == TimeShare::Half
-            && call.hold.is_zero()
-            && self
-                .nodes
-                .overload(url, |node, now| node.deserves_patience(now, self.urls().len() == 1));
-        let timeout = retries.timeout(call, if is_patient { TimeShare::All } else { call.share });
-        let sent = Instant::now();
-        let result = self.attempt(call, url, timeout).await;
-        let has_response = result.as_ref().err().is_none_or(|failure| failure.status.is_some());
-        if is_patient && has_response && sent.elapsed() > timeout / 2 {
-            self.nodes.overload(url, Overload::record_late);
-        } else if is_acquire && result.as_ref().err().is_none_or(is_rejection_by_limit) {
-            self.nodes.overload(url, |node, _| node.record_decision());
-        }
-        result
-    }
-
     /// Tries one node after another until the request succeeds, fails for good, or times out.
     pub(super) async fn retry(
         &self,
@@ -279,7 +276,7 @@ impl Client {
     ) -> Result<Response, ClientError> {
         loop {
             let url = self.nodes.first(call.subject.as_deref());
-            match self.next_attempt(call, &url, &retries, false).await {
+            match self.attempt(call, &url, retries.timeout(call)).await {
                 Ok(response) => return Ok(response),
                 Err(failure) => retries.wait_to_retry(self, call, &url, failure).await?,
             }
@@ -384,8 +381,6 @@ mod tests {
             (TimeShare::Half, 0, 300, 200),
             (TimeShare::Half, 0, 10, 50),
             (TimeShare::Half, 5_000, 60_000, 9_000),
-            (TimeShare::All, 0, 3_000, 3_000),
-            (TimeShare::All, 0, 10_000, 4_000),
             (TimeShare::Third, 0, 6_000, 2_000),
             (TimeShare::OneNode, 0, 2_000, 10_000),
             (TimeShare::OneNode, 20_000, 2_000, 30_000),
@@ -409,7 +404,7 @@ mod tests {
         {
             let call = Request::new::<()>(method, "/v1/x", "key", None, TimeShare::Half).unwrap();
             let mut retries = client.new_retries(Duration::ZERO);
-            assert_eq!(retries.timeout(&call, call.share), second * seconds);
+            assert_eq!(retries.timeout(&call), second * seconds);
             retries.tried.extend(client.urls().iter().cloned());
             assert!(retries.give_up_at() <= Instant::now() + second);
         }
