@@ -1,13 +1,16 @@
-//! Acquiring a lease, and the fallback while no node responds.
+//! Acquiring a lease, and the fallback during an outage.
+//!
+//! The client tells an outage from an overload. Only an outage makes it return `Unavailable`.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
 use ratequeue_api::AcquireRequest;
 use ratequeue_api::client::Held;
 use ratequeue_api::lease::Load;
-use tokio::sync::Notify;
 
 use crate::args::OnUnavailable;
 use crate::cold_start::Creator;
@@ -19,14 +22,12 @@ use crate::rejection::Rejection;
 use crate::resources::{MODEL, Resource};
 use crate::state::Proxy;
 
-/// Length of a long poll, and the further silence after which the cluster counts as unavailable.
-const DENY_TIMING: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(20));
-/// The same with a fallback, which should apply soon after a node hangs.
-const FALLBACK_TIMING: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
+/// Time for which all attempts of an acquire must fail before the cluster counts as unavailable,
+/// without and with a fallback.
+const DENY_AFTER: Duration = Duration::from_secs(20);
+const FALLBACK_AFTER: Duration = Duration::from_secs(3);
 /// Once the fallback applies, it does so immediately for this long.
 const DOWN: Duration = Duration::from_secs(5);
-/// With a fallback, a response that is overdue by this much starts a health check of all nodes.
-const CHECK_AFTER: Duration = Duration::from_millis(500);
 /// Acquires that are repeated with a smaller estimate.
 const CAPPED_RETRIES_MAX: usize = 3;
 
@@ -148,7 +149,8 @@ async fn admit_load(
             (body.wait_ms, body.priority) = (millis(wait), place.priority.into());
             body.metadata.clone_from(metadata);
             body.lane.clone_from(&place.lane);
-            match acquire(proxy, &resource.name, body).await {
+            let Some(result) = acquire(proxy, resource, body).await else { continue };
+            match result {
                 Err(error) if error.is_unavailable() && choice != OnUnavailable::Deny => {
                     mark_down(proxy, resource, &error)
                 }
@@ -207,47 +209,35 @@ fn mark_down(proxy: &Proxy, resource: &Resource, error: &Rejection) -> Instant {
             "the cluster is unavailable, using the fallback: {cause}"
         );
     }
+    resource.outage.notify_waiters();
     now + DOWN
 }
 
 /// Acquires from the cluster. If the future is dropped, the queue position is given up.
+///
+/// Returns `None` if another request meets an outage while this one is queued. Most waiters poll too
+/// rarely to notice an outage soon.
 async fn acquire(
     proxy: &Proxy,
-    name: &str,
-    mut request: AcquireRequest,
-) -> Result<Held, Rejection> {
+    resource: &Resource,
+    request: AcquireRequest,
+) -> Option<Result<Held, Rejection>> {
     let is_deny = proxy.args.on_unavailable == OnUnavailable::Deny;
-    let (hold, patience) = if is_deny { DENY_TIMING } else { FALLBACK_TIMING };
-    request.hold_ms = millis(hold);
-    let mut acquisition = proxy.acquirer.request(name).options(request).start();
-
-    // The client alone would keep a queued request going until its wait is over.
-    let progress = Notify::new();
-    let silence = async {
-        // With `deny` the client's own timeout comes first, and has the better message.
-        let mut due = if is_deny { hold } else { Duration::ZERO };
+    let window = if is_deny { DENY_AFTER } else { FALLBACK_AFTER };
+    let request = proxy.acquirer.request(&resource.name).options(request).outage_after(window);
+    let (mut acquisition, is_queued) = (request.start(), AtomicBool::new(false));
+    let outage = async {
         loop {
-            let overdue = async {
-                tokio::time::sleep(due + CHECK_AFTER).await;
-                if !is_deny {
-                    proxy.client.check_nodes();
-                }
-                tokio::time::sleep(patience.saturating_sub(CHECK_AFTER)).await;
-            };
-            tokio::select! {
-                biased;
-                () = progress.notified() => {}
-                () = overdue => return,
+            resource.outage.notified().await;
+            if is_queued.load(Relaxed) {
+                return;
             }
-            due = hold;
         }
     };
     tokio::select! {
-        held = acquisition.hold(|_| progress.notify_one()) => Ok(held?),
-        () = silence => {
-            let urls = proxy.client.urls().join(", ");
-            Err(Rejection::unavailable(format!("no node completed the acquire: {urls}")))
-        }
+        biased;
+        held = acquisition.hold(|_| is_queued.store(true, Relaxed)) => Some(held.map_err(Into::into)),
+        () = outage => None,
     }
 }
 

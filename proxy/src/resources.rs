@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use ratequeue_api::caps::OPEN_QUOTA;
 use ratequeue_api::client::{Client, Report};
+use tokio::sync::Notify;
 
 use crate::cold_start::{ColdStart, Creator, Read};
 use crate::local::LocalLimiter;
@@ -71,6 +72,8 @@ pub struct Resource {
     pub local: Mutex<LocalLimiter>,
     /// Until then, the fallback applies without trying the cluster.
     pub down_until: Mutex<Option<Instant>>,
+    /// Wakes the queued requests when an outage begins.
+    pub outage: Notify,
     definition: Mutex<Arc<Definition>>,
     cold_start: ColdStart,
     fresh_until: Mutex<Option<Instant>>,
