@@ -5,7 +5,7 @@
 //! number of lost lines once a write succeeds again.
 
 use std::collections::VecDeque;
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
@@ -21,6 +21,8 @@ pub const EVENT_BYTES_MAX: usize = 1024 * 1024;
 const MESSAGE_BYTES_RESERVED: usize = 64 * 1024;
 /// The interval between reports of lost lines while the queue does not become empty.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between attempts to write to a non-blocking pipe that is full.
+const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The kind of a line, which selects its space in the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,7 +132,7 @@ impl Queue {
         let (mut reported, mut reported_at) = (Lost::default(), Instant::now());
         loop {
             let (kind, line) = self.next();
-            let is_written = out.write_all(line.as_bytes()).is_ok();
+            let is_written = write_line(&mut out, &line);
             let (lost, is_empty) = {
                 let mut state = self.state.lock();
                 if !is_written {
@@ -144,7 +146,7 @@ impl Queue {
             if is_written
                 && lost != reported
                 && (is_empty || reported_at.elapsed() >= REPORT_INTERVAL)
-                && out.write_all(lost.report_since(reported).as_bytes()).is_ok()
+                && write_line(&mut out, &lost.report_since(reported))
             {
                 (reported, reported_at) = (lost, Instant::now());
             }
@@ -166,4 +168,20 @@ impl Queue {
             self.has_lines.wait(&mut state);
         }
     }
+}
+
+/// Writes a whole line, and returns false on failure. It also waits for a non-blocking pipe, since
+/// any process that shares the pipe can select that mode.
+fn write_line(out: &mut impl Write, line: &str) -> bool {
+    let mut rest = line.as_bytes();
+    while !rest.is_empty() {
+        match out.write(rest).map_err(|error| error.kind()) {
+            Err(ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
+                std::thread::sleep(RETRY_INTERVAL)
+            }
+            Ok(0) | Err(_) => return false,
+            Ok(written) => rest = rest.get(written..).unwrap_or_default(),
+        }
+    }
+    true
 }

@@ -1,6 +1,7 @@
-//! Tests of the queue, with a writer that starts late or fails.
+//! Tests of the queue, with a writer that starts late, fails or would block.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,4 +79,26 @@ fn only_an_unwritten_audit_record_is_awaited() {
     assert_eq!(queue.audit_written().now_or_never(), None);
     drain(&queue);
     assert_eq!(queue.audit_written().now_or_never(), Some(()));
+}
+
+#[test]
+fn a_full_non_blocking_output_loses_and_splits_no_line() {
+    let queue = Arc::<Queue>::default();
+    let (mut reader, writer) = UnixStream::pair().unwrap();
+    writer.set_nonblocking(true).unwrap();
+    reader.set_read_timeout(Some(DEADLINE)).unwrap();
+    // Each line exceeds the buffer of the socket.
+    let lines = ["a", "b", "c"].map(|letter| letter.repeat(AUDIT_BYTES_MAX / 4) + "\n");
+    for line in &lines {
+        queue.push(Kind::Audit, line.clone());
+    }
+    let writing = Arc::clone(&queue);
+    std::thread::spawn(move || writing.drain_into(writer));
+
+    queue.flush(Duration::from_millis(100));
+    assert_eq!(queue.lost(), Lost::default());
+    let expected = lines.concat().into_bytes();
+    let mut received = vec![0; expected.len()];
+    reader.read_exact(&mut received).unwrap();
+    assert!(received == expected);
 }
