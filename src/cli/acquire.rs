@@ -1,18 +1,17 @@
 //! `ratequeue acquire`: runs a command while holding a lease.
 
 use std::collections::BTreeMap;
-use std::os::unix::process::ExitStatusExt;
-use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use ratequeue_api::client::{Acquisition, Client, ClientError, Held, Report};
 use ratequeue_api::{AcquireRequest, Lease, Load, Released};
 use ratequeue_input::number;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
 use super::completions::resource_names;
 use super::exec::{self, FailurePipe};
+use super::job::Job;
 use super::messages::failed_fast;
 use super::names::lane_id;
 use super::output::warn;
@@ -34,10 +33,12 @@ const SHORTENED_BY_MS: u64 = 5_000;
 /// Several resources form a pool: the first one that can grant the lease is charged, and
 /// RATEQUEUE_RESOURCE names it.
 ///
-/// If the lease is lost, the command gets SIGTERM, and SIGKILL after --grace. If ratequeue itself
-/// is killed, the command gets SIGKILL; this needs Linux and does not reach the command's own
-/// children. SIGTERM and SIGHUP are forwarded to the command. Before it starts, they and Ctrl-C
-/// cancel the request.
+/// If the lease is lost, the command gets SIGTERM, and SIGKILL after --grace. SIGTERM and SIGHUP are
+/// forwarded to the command. Before it starts, they and Ctrl-C cancel the request.
+///
+/// On Linux, these signals also reach all processes that the command has started, and the lease is
+/// released when the last one has exited. If ratequeue itself is killed there, only the command gets
+/// SIGKILL.
 #[derive(Debug, Args)]
 #[command(after_help = exit::acquire_help())]
 pub struct Acquire {
@@ -146,7 +147,7 @@ impl Acquire {
         for budget in held.detail().over_budget.iter().filter(|_| !self.quiet) {
             warn(&format!("the shadow budget {budget} would have rejected this request"));
         }
-        let (child, failure_pipe) = match self.spawn(&held) {
+        let (job, failure_pipe) = match self.spawn(&held) {
             Ok(spawned) => spawned,
             Err(error) => {
                 report_release(held.abandon().await);
@@ -154,7 +155,7 @@ impl Acquire {
             }
         };
 
-        let outcome = self.run_holding(child, &mut held, &mut signals).await;
+        let outcome = self.run_holding(job, &mut held, &mut signals).await;
         let is_lost = held.is_lost();
         let released = if outcome.is_ok() && failure_pipe.is_some_and(FailurePipe::never_ran) {
             held.abandon().await
@@ -219,7 +220,7 @@ impl Acquire {
     /// Waits for the command to exit, and stops it if the lease is lost.
     async fn run_holding(
         &self,
-        mut child: Child,
+        mut job: Job,
         held: &mut Held,
         signals: &mut Signals,
     ) -> Result<Exit, Failed> {
@@ -228,41 +229,36 @@ impl Acquire {
 
         loop {
             tokio::select! {
-                status = child.wait() => {
-                    let status = status.map_err(|error| Failed::new(Exit::Failed, error.to_string()))?;
-                    return Ok(if kill_at.is_some() { Exit::LeaseLost } else { Exit::Code(exit_code(status)) });
+                code = job.wait() => {
+                    let code = code.map_err(|error| Failed::new(Exit::Failed, error.to_string()))?;
+                    return Ok(if kill_at.is_some() { Exit::LeaseLost } else { Exit::Code(code) });
                 }
                 () = held.lost(), if !is_lost => {
                     is_lost = true;
                     if self.on_lost == OnLost::Stop {
                         eprintln!("ratequeue: lease lost, stopping the command");
-                        Ending::Terminate.forward_to(&child);
+                        job.forward(Ending::Terminate);
                         kill_at = Some(Instant::now() + self.grace);
                     } else {
                         eprintln!("ratequeue: lease lost, the command keeps running");
                     }
                 }
                 () = until(kill_at) => {
-                    child.start_kill().map_err(|error| Failed::new(Exit::Failed, error.to_string()))?;
-                    child.wait().await.map_err(|error| Failed::new(Exit::Failed, error.to_string()))?;
+                    job.kill().await.map_err(|error| Failed::new(Exit::Failed, error.to_string()))?;
                     return Ok(Exit::LeaseLost);
                 }
-                ending = signals.next() => match ending {
-                    Ending::Terminate | Ending::Hangup => ending.forward_to(&child),
-                    // The terminal sends SIGINT to the command too.
-                    Ending::Interrupt => {}
-                }
+                ending = signals.next() => job.forward(ending),
             }
         }
     }
 
-    fn spawn(&self, held: &Held) -> Result<(Child, Option<FailurePipe>), Failed> {
+    fn spawn(&self, held: &Held) -> Result<(Job, Option<FailurePipe>), Failed> {
         let (program, arguments) =
             self.command.split_first().ok_or_else(|| Failed::new(Exit::Usage, "no command"))?;
         let bound = (self.on_lost == OnLost::Stop).then(|| exec::bound_to_parent(program));
         let (command, failure_pipe) = bound.flatten().unzip();
-        let child = command
-            .unwrap_or_else(|| Command::new(program))
+        let mut command = command.unwrap_or_else(|| Command::new(program));
+        command
             .args(arguments)
             .env("RATEQUEUE_RESOURCE", &held.detail().resource)
             .env("RATEQUEUE_LEASE_ID", &held.detail().id)
@@ -271,10 +267,9 @@ impl Acquire {
                 held.detail().fencing_token.unwrap_or_default().to_string(),
             )
             .env("RATEQUEUE_FAST", if held.detail().fast { "1" } else { "0" })
-            .env("RATEQUEUE_SPEND", held.detail().spend.map(|n| n.to_string()).unwrap_or_default())
-            .spawn()
-            .map_err(|error| exec::cannot_run(program, &error))?;
-        Ok((child, failure_pipe))
+            .env("RATEQUEUE_SPEND", held.detail().spend.map(|n| n.to_string()).unwrap_or_default());
+        let job = Job::spawn(&mut command, self.quiet);
+        Ok((job.map_err(|error| exec::cannot_run(program, &error))?, failure_pipe))
     }
 
     /// Warns if the server capped the TTL at the resource's maximum.
@@ -317,10 +312,4 @@ async fn until(at: Option<Instant>) {
         Some(at) => tokio::time::sleep_until(at.into()).await,
         None => std::future::pending().await,
     }
-}
-
-/// Returns the command's exit code, or 128 plus the signal number, as shells do.
-fn exit_code(status: ExitStatus) -> u8 {
-    let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal)).unwrap_or(1);
-    u8::try_from(code & 255).unwrap_or(1)
 }

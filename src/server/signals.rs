@@ -35,16 +35,22 @@ impl Ending {
         Exit::Code(self.code())
     }
 
-    /// Forwards the signal to a child process.
-    pub fn forward_to(self, child: &Child) {
-        let number = match self {
+    /// Returns the signal itself.
+    pub fn signal(self) -> Number {
+        match self {
             Self::Hangup => Number::HUP,
             Self::Interrupt => Number::INT,
             Self::Terminate => Number::TERM,
-        };
+        }
+    }
+
+    /// Forwards the signal to a child process.
+    pub fn forward_to(self, child: &Child) {
         let Some(id) = child.id() else { return };
-        let sent =
-            i32::try_from(id).ok().and_then(Pid::from_raw).map(|pid| kill_process(pid, number));
+        let sent = i32::try_from(id)
+            .ok()
+            .and_then(Pid::from_raw)
+            .map(|pid| kill_process(pid, self.signal()));
         if let Some(Err(error)) = sent {
             eprintln!("ratequeue: cannot forward the signal to process {id}: {error}");
         }

@@ -7,6 +7,7 @@ mod bench;
 mod budgets;
 mod cert;
 mod copy_usage;
+mod descendants;
 mod edits;
 mod errors;
 mod fast;
