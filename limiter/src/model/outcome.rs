@@ -232,8 +232,8 @@ pub enum Refusal {
     /// The resource has prices, and they do not cover the load.
     #[error("load: {0}")]
     Unpriced(Unpriced),
-    /// A change would add or remove a budget outside its scope.
-    #[error("the change would add or remove the budget {0}, which is outside its scope")]
+    /// A change would add, remove or reprice a budget outside its scope.
+    #[error("the change would add, remove or reprice the budget {0}, which is outside its scope")]
     BudgetForbidden(BudgetEntry),
     /// An edit would discard lasting usage, or the pause of an instance.
     #[error("the change would discard the usage of {}", .0.resource)]

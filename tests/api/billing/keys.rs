@@ -1,4 +1,4 @@
-//! The scopes that adding or removing a budget needs.
+//! The scopes that adding or removing a budget, or changing its prices, needs.
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -110,4 +110,55 @@ async fn a_plan_does_not_reach_beyond_the_scope_of_a_key() {
     admin.patch("/v1/resources/secret:x", json!({"plan": "mine"})).await.is(200);
     let foreign = team.patch("/v1/templates/mine", json!({"usage_days": 2})).await;
     assert!(!foreign.is(409).text.contains("secret:x"), "{}", foreign.text);
+}
+
+#[tokio::test]
+async fn changing_prices_needs_the_scope_of_the_budgets() {
+    let node = InProcessNode::with_keys().await;
+    let (admin, team) = (&node.client, node.client.scoped("resources", &["team:*"]).await);
+    let owner = admin.scoped("resources", &["team:*", "tenant:*"]).await;
+    let priced = |pattern: &str, price: u64| json!({"match": pattern, "limits": cap(10, "one"), "budgets": [TENANT], "prices": {"one": price}});
+    let free = || json!({"prices": {"one": 0}});
+    admin.define("team", priced("team:*", 5_000)).await;
+    admin.define("cheap", json!({"limits": cap(10, "one"), "match": "team:cheap:*"})).await;
+    admin.patch("/v1/templates/cheap", free()).await.is(200);
+
+    for path in [TEMPLATE, RESOURCE] {
+        team.patch(path, free()).await.problem(403, "forbidden").assert_detail(&[TENANT, "prices"]);
+        team.patch(path, json!({"prices": null})).await.is(403);
+    }
+    team.put(TEMPLATE, priced("team:*", 0)).await.is(403);
+    team.put("/v1/templates/narrow", priced("team:n*", 0)).await.is(403);
+    team.patch(RESOURCE, json!({"plan": "cheap"})).await.is(403);
+    // The same prices may be repeated.
+    team.put(TEMPLATE, priced("team:*", 5_000)).await.is(200);
+    team.patch(RESOURCE, json!({"prices": {"one": 5_000}})).await.is(200);
+
+    // After a deletion, the lower price of the template would apply.
+    owner.patch(RESOURCE, json!({"prices": {"one": 9_000}})).await.is(200);
+    team.delete(RESOURCE).await.is(403);
+    owner.delete(RESOURCE).await.is(204);
+}
+
+#[tokio::test]
+async fn a_template_cannot_reprice_the_budget_of_a_name_that_follows_it() {
+    for (follower, definition) in [
+        (RESOURCE, json!({"budgets": [TENANT]})),
+        ("/v1/templates/nested", json!({"match": "team:n*", "shadow_budgets": [TENANT]})),
+        ("/v1/resources/other", json!({"plan": "team", "budgets": [TENANT]})),
+    ] {
+        let node = InProcessNode::with_keys().await;
+        let admin = &node.client;
+        let team = admin.scoped("resources", &["team:*", "other"]).await;
+        let price = |price: u64| json!({"prices": {"one": price}});
+        admin.define("team", template("team:*", &[])).await;
+        // Without a budget, the prices are the team's own affair.
+        team.patch(TEMPLATE, price(5_000)).await.is(200);
+
+        admin.put(follower, definition).await.is(201);
+        team.patch(TEMPLATE, price(0)).await.problem(403, "forbidden").assert_detail(&[TENANT]);
+        team.patch(TEMPLATE, json!({"usage_days": 1})).await.is(200);
+        admin.patch(follower, price(7_000)).await.is(200);
+        team.patch(TEMPLATE, price(0)).await.is(200);
+    }
 }

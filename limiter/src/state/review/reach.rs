@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::loss::Discards;
-use super::scope::check_member;
+use super::scope::{check_member, check_prices};
 use super::{Review, resolve};
 use crate::caps;
 use crate::collections::prefixes::under;
@@ -114,6 +114,9 @@ impl State {
         let nested = nested.filter_map(|id| self.records.resources.get(id));
         for record in nested.filter(|record| record.name != *template) {
             let successor = self.successor(&reach, record).map_err(|bad| conflict(record, &bad))?;
+            if let Some(successor) = &successor {
+                check_prices(&reach.scope, &record.spec, &successor.spec)?;
+            }
             reach.successors.extend(successor.map(|it| (record.name.clone(), it)));
         }
 
@@ -252,6 +255,7 @@ impl State {
                     check_member(&reach.scope, &record, spec.as_ref().unwrap_or(&record.spec))?;
                 }
                 let spec = spec.map_err(invalid)?;
+                check_prices(&reach.scope, &record.spec, &spec)?;
                 own.definition.check_pace(&record.spec, &spec).map_err(invalid)?;
                 Some(spec)
             }

@@ -1,8 +1,9 @@
-//! Keeps a change from adding or removing a budget that its author may not administer.
+//! Keeps a change from adding, removing or repricing a budget that its author may not administer.
 //!
 //! Suppose that a key administers `team/*`, and the template for those names has the budget
 //! `tenant:{lane}`. The key may change limits. It may not drop the budget, whether by a patch, by an
-//! override or by a narrower template, because that needs `tenant:*`.
+//! override or by a narrower template, because that needs `tenant:*`. Nor may it change the prices,
+//! because a price of 0 would evade the budget too.
 //!
 //! The check compares a change with the definition that it replaces, so it is part of the command:
 //! another change could come between an earlier check and this entry.
@@ -26,11 +27,12 @@ impl Edit {
         before: &ResourceSpec,
         after: &ResourceSpec,
     ) -> Result<(), Refusal> {
-        self.attempt.scope.as_ref().map_or(Ok(()), |scope| check(scope, before, after))
+        self.attempt.scope.as_ref().map_or(Ok(()), |scope| check(scope, before, after))?;
+        check_prices(&self.attempt.scope, before, after)
     }
 }
 
-/// The same checks for the commands below level 10.
+/// The checks of the commands below level 10. Their node checks the prices when it reviews the edit.
 impl State {
     /// Checks a new spec of a resource, or of the template with this pattern.
     pub(crate) fn check_definition_scope(
@@ -75,6 +77,19 @@ pub(super) fn check_member(
         return Err(Refusal::TemplateConflict(why.to_owned()));
     }
     scope.as_ref().map_or(Ok(()), |scope| check(scope, &member.spec, after))
+}
+
+/// Checks a change of prices, also one that a definition inherits from an edited template.
+pub(super) fn check_prices(
+    scope: &BudgetScope,
+    before: &ResourceSpec,
+    after: &ResourceSpec,
+) -> Result<(), Refusal> {
+    let Some(scope) = scope.as_ref().filter(|_| before.prices != after.prices) else {
+        return Ok(());
+    };
+    let forbidden = before.budget_entries().find(|(entry, _)| !covers(scope, entry));
+    forbidden.map_or(Ok(()), |(entry, _)| Err(Refusal::BudgetForbidden(entry.clone())))
 }
 
 /// Moving an entry to the other list counts as removing and adding it.
