@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::PossibleValuesParser;
+use clap::builder::{BoolishValueParser, PossibleValuesParser};
 use ratequeue_api::name;
 use ratequeue_input::duration::{InvalidDuration, parse_ms};
 
@@ -23,12 +23,19 @@ pub struct Args {
     /// Resource to acquire for each request; `{model}` and `{lane}` are filled from the request
     #[arg(long, value_name = "NAME", env = "RATEQUEUE_PROXY_RESOURCE", value_parser = template)]
     pub(crate) resource: String,
-    /// Address to listen on; the proxy does not authenticate its clients
+    /// Address to listen on; any but a loopback address needs --insecure
     #[arg(long, value_name = "HOST:PORT", env = "RATEQUEUE_PROXY_LISTEN")]
     #[arg(default_value = "127.0.0.1:8787")]
     pub(crate) listen: String,
-    /// Origin whose web pages may send requests (repeatable), or `none`; any other page gets 403.
-    /// By default all may
+    /// Listen on an address that other machines can reach, although the proxy has neither TLS nor
+    /// authentication
+    #[arg(long, env = "RATEQUEUE_PROXY_INSECURE", value_parser = BoolishValueParser::new())]
+    pub(crate) insecure: bool,
+    /// Other machines can reach the listen address. It is set once that address is resolved.
+    #[arg(skip)]
+    pub(crate) is_exposed: bool,
+    /// Origin whose web pages may send requests, and whose host name clients may use for the proxy
+    /// (repeatable) [default: none]
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',', value_parser = origin::parse)]
     pub(crate) allowed_origin: Vec<String>,
     /// Provider profile; by default it is detected from the URL and the SDK

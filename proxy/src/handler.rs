@@ -12,6 +12,7 @@ use ratequeue_api::name;
 use reqwest::Url;
 
 use crate::admission::admit;
+use crate::args::Args;
 use crate::body::{Received, Unread};
 use crate::buffer::Space;
 use crate::exchange::{Exchange, Relay};
@@ -27,6 +28,8 @@ use crate::{origin, stream_usage};
 
 /// Paths below this are served by the proxy itself.
 const OWN_PATHS: &str = "/_ratequeue/";
+/// The health check below [`OWN_PATHS`], which accepts any origin and host.
+const HEALTH_PATH: &str = "healthz";
 /// A compressed body is read up to this size, or to `--max-body` if that is more.
 const DECODED_BYTES_MAX: usize = 64 << 20;
 /// Larger bodies are parsed on a blocking thread, so that they delay no stream.
@@ -39,14 +42,18 @@ pub async fn handle(
     request: Request<Incoming>,
 ) -> Response<Either<String, Relay>> {
     let (head, body) = request.into_parts();
-    if let Some(path) = head.uri.path().strip_prefix(OWN_PATHS) {
+    let Args { allowed_origin, listen, is_exposed, .. } = &proxy.args;
+    let allowed = origin::check(allowed_origin, listen, *is_exposed, &head.headers);
+    if let Some(path) = head.uri.path().strip_prefix(OWN_PATHS)
+        && (allowed.is_ok() || path == HEALTH_PATH)
+    {
         return own_response(&proxy, path).map(Either::Left);
     }
     let body = Unread::new(&head.headers, body);
     let url = proxy.upstream.url(&head.uri);
     let provider = provider(&proxy, &head, url.as_ref().unwrap_or(&proxy.upstream.base));
 
-    match async { forward(&proxy, provider, url?, head, body).await }.await {
+    match async { forward(&proxy, provider, allowed.and(url)?, head, body).await }.await {
         Ok(response) => response.map(Either::Right),
         Err(rejection) => {
             proxy.record(&rejection);
@@ -76,7 +83,7 @@ fn provider_for_tokens(proxy: &Proxy, url: &Url) -> Option<&'static Provider> {
 
 fn own_response(proxy: &Proxy, path: &str) -> Response<String> {
     let (status, text) = match path {
-        "healthz" => (StatusCode::OK, "ok\n".to_owned()),
+        HEALTH_PATH => (StatusCode::OK, "ok\n".to_owned()),
         "metrics" => {
             proxy.metrics.buffered_bytes.set(proxy.buffer.used().try_into().unwrap_or(i64::MAX));
             (StatusCode::OK, proxy.metrics.render())
@@ -96,7 +103,6 @@ async fn forward(
     mut head: Parts,
     body: Unread,
 ) -> Result<Response<Relay>, Rejection> {
-    check_origin(proxy, &head)?;
     if header(&head.headers, "upgrade").eq_ignore_ascii_case("websocket") {
         return Err(Rejection::bad_request("WebSocket connections are not supported"));
     }
@@ -181,20 +187,6 @@ async fn ask_for_usage(
 /// Returns true if the OpenAI or Anthropic SDK has sent a token, which may expire.
 fn has_sdk_token(head: &Parts) -> bool {
     head.headers.contains_key("x-stainless-lang") && head.headers.contains_key("authorization")
-}
-
-/// Rejects a request from a web page that is not allowed. Without the flag, it only warns.
-fn check_origin(proxy: &Proxy, head: &Parts) -> Result<(), Rejection> {
-    let allowed = &proxy.args.allowed_origin;
-    if origin::is_foreign(allowed, &head.headers) {
-        if !allowed.is_empty() {
-            let message = "the request comes from a web page that is not in --allowed-origin";
-            return Err(Rejection::new(StatusCode::FORBIDDEN, "forbidden-origin", message));
-        }
-        proxy
-            .warn_once("forwarding a request from a web page; restrict that with --allowed-origin");
-    }
-    Ok(())
 }
 
 fn shutting_down() -> Rejection {

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,18 +47,23 @@ const RELEASE_GRACE: Duration = Duration::from_secs(5);
 /// # Errors
 /// If a flag is invalid or the address cannot be bound.
 pub async fn run(args: Args, client: Client) -> Result<(), Error> {
-    let proxy = Arc::new(Proxy::new(args, client)?);
+    let address = resolve(&args.listen).await.map_err(|it| cannot_listen(&args.listen, &it))?;
+    let is_exposed = !address.ip().to_canonical().is_loopback();
+    if is_exposed && !args.insecure {
+        return Err(Error::Usage(format!(
+            "--listen {} is reachable from other machines, and the proxy has neither TLS nor \
+             authentication. Listen on 127.0.0.1, or allow this with --insecure \
+             (RATEQUEUE_PROXY_INSECURE=true)",
+            args.listen
+        )));
+    }
+    let proxy = Arc::new(Proxy::new(Args { is_exposed, ..args }, client)?);
     let mut signals = [SignalKind::terminate(), SignalKind::interrupt()]
         .map(signal)
         .into_iter()
         .collect::<io::Result<Vec<_>>>()
         .map_err(|error| Error::Start(format!("cannot handle signals: {error}")))?;
-    let listen = &proxy.args.listen;
-    let listener = bind(listen).await.map_err(|error| {
-        let message = format!("cannot listen on {listen}: {error}");
-        let is_usage = error.kind() == io::ErrorKind::InvalidInput;
-        if is_usage { Error::Usage(message) } else { Error::Start(message) }
-    })?;
+    let listener = bind(address).map_err(|error| cannot_listen(&proxy.args.listen, &error))?;
     if !proxy.args.resource.contains(MODEL)
         && matches!(proxy.args.on_unavailable, OnUnavailable::Local(_))
     {
@@ -95,10 +101,19 @@ async fn next_signal(signals: &mut [Signal]) {
     futures::future::select_all(signals.iter_mut().map(|signal| signal.recv().boxed())).await;
 }
 
-async fn bind(listen: &str) -> io::Result<TcpListener> {
+fn cannot_listen(listen: &str, error: &io::Error) -> Error {
+    let message = format!("cannot listen on {listen}: {error}");
+    let is_usage = error.kind() == io::ErrorKind::InvalidInput;
+    if is_usage { Error::Usage(message) } else { Error::Start(message) }
+}
+
+async fn resolve(listen: &str) -> io::Result<SocketAddr> {
     let everywhere = listen.strip_prefix(':').map(|port| format!("0.0.0.0:{port}"));
     let address = tokio::net::lookup_host(everywhere.as_deref().unwrap_or(listen)).await?.next();
-    let address = address.ok_or(io::ErrorKind::AddrNotAvailable)?;
+    Ok(address.ok_or(io::ErrorKind::AddrNotAvailable)?)
+}
+
+fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
@@ -107,9 +122,6 @@ async fn bind(listen: &str) -> io::Result<TcpListener> {
 
 fn announce(proxy: &Proxy, listener: &TcpListener) {
     let Ok(address) = listener.local_addr() else { return };
-    if !address.ip().is_loopback() {
-        tracing::warn!("the proxy is reachable from other hosts, without TLS or authentication");
-    }
     let (upstream, resource) = (&proxy.upstream.base, &proxy.args.resource);
     // A closed stdout is no reason to stop serving.
     let _ = writeln!(
