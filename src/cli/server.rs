@@ -23,7 +23,7 @@ use super::this_node::{Described, ThisNode};
 use crate::exit::{Exit, Failed};
 use crate::http::conn::accept;
 use crate::server::addresses::{Addresses, Advertised, local_address};
-use crate::server::auth::AuthArgs;
+use crate::server::auth::{AuthArgs, Bootstrapper};
 use crate::server::run::{
     BasePath, CheckpointPolicy, Descriptors, Listening, NodeOptions, OpenError, Origin, Pinned,
     Running, WebOptions, consensus_runtime,
@@ -123,6 +123,17 @@ struct WebArgs {
     trusted_proxy: Vec<IpNet>,
 }
 
+impl WebArgs {
+    fn split(self) -> (BasePath, WebOptions) {
+        let options = WebOptions {
+            public_origins: self.public_origin,
+            cors_origins: self.cors_origin,
+            trusted_proxies: self.trusted_proxy,
+        };
+        (self.base_path.unwrap_or_default(), options)
+    }
+}
+
 fn checkpoint_interval(text: &str) -> Result<Duration, InvalidDuration> {
     let bounds = Duration::from_secs(1)..=Duration::from_secs(3600);
     let interval = duration::parse(text)?;
@@ -200,10 +211,14 @@ impl NodeArgs {
         let scheme = security.scheme();
 
         let file = file.at(scheme);
-        let forms = self.form && file.ids().first() == Some(&id);
+        let bootstrapper = match (self.form, file.ids().first() == Some(&id)) {
+            (false, _) => Bootstrapper::Client,
+            (true, true) => Bootstrapper::ThisNode,
+            (true, false) => Bootstrapper::OtherNode,
+        };
         let start = Start {
             http: endpoints.listen_http,
-            forming: Some((Forming::new(file.clone(), security.ca.clone(), &self.data), forms)),
+            forming: Some((Forming::new(file.clone(), security.ca.clone()), bootstrapper)),
             data: self.data,
             peers,
             drain: self.drain,
@@ -219,6 +234,7 @@ impl NodeArgs {
                 region,
                 id,
                 peer: endpoints.listen_peer,
+                bootstraps_itself: self.form,
                 ..NodeOptions::alone(&local, scheme, consensus)
             };
             (options, format!("RateQueue node {id} listens on {}.\n", scheme.url(&local)))
@@ -236,8 +252,8 @@ struct Start {
     has_parent: bool,
     security: Security,
     common: CommonArgs,
-    /// The means to bootstrap the cluster, and whether to do so without being asked.
-    forming: Option<(Forming, bool)>,
+    /// The means to bootstrap the cluster, and the party that starts the bootstrap.
+    forming: Option<(Forming, Bootstrapper)>,
     /// Simulated tenants use the node.
     is_demo: bool,
 }
@@ -274,6 +290,7 @@ fn serve(
         };
         let local = local_address(&http, listeners.address()).map_err(failed)?;
         let (options, text) = describe(local.clone(), consensus.handle().clone());
+        let (base_path, web) = web.split();
         let options = NodeOptions {
             tls: security.peer,
             http_certificates: security.http.as_ref().map(|port| port.certificates.clone()),
@@ -281,14 +298,10 @@ fn serve(
             level_max,
             checkpoint: CheckpointPolicy { interval, ..CheckpointPolicy::default() }.staggered(),
             is_exposed: !http.is_loopback(),
-            requires_keys: auth.requires_keys(&http),
+            auth: auth.mode(&http, &web),
             opens_metrics: auth.open_metrics,
             admin_key: admin_key.clone(),
-            web: WebOptions {
-                public_origins: web.public_origin,
-                cors_origins: web.cors_origin,
-                trusted_proxies: web.trusted_proxy,
-            },
+            web,
             connections: descriptors.connections,
             pinned,
             ..options
@@ -296,10 +309,9 @@ fn serve(
         let advertised = &options.own.http;
         tracing::info!(address = %local, advertised, data = %data.display(), "opening the data directory");
 
-        let base_path = web.base_path.unwrap_or_default();
         let listening = Listening::start(options.id, listeners, descriptors, security.http, base_path);
         let mut node = tokio::select! {
-            opened = listening.open(options, data) => opened.map_err(|error| cannot_open(&error))?,
+            opened = listening.open(options, data.clone()) => opened.map_err(|error| cannot_open(&error))?,
             _ = signals.next() => return Ok(Exit::Done),
         };
         // Printed only now, because scripts send requests as soon as they read it.
@@ -307,9 +319,10 @@ fn serve(
         if peers > 0 && !node.founder().is_formed() {
             tracing::info!("waiting for `ratequeue cluster init`, `cluster add-node` or a node with --form");
         }
-        bootstrap(forming, &mut node);
+        let bootstrapper = forming.as_ref().map_or(Bootstrapper::Client, |(_, party)| *party);
+        bootstrap(forming, &node);
         let (url, key) = (scheme.url(&local), node.first_key.clone().or(admin_key));
-        auth.print_keys(&mut node);
+        auth.deliver_keys(&mut node, &data, bootstrapper);
         let demo = is_demo.then(|| demo::run(&url, key, security.ca.as_deref()));
         run(node, signals, drain, demo).await
     });
@@ -331,13 +344,12 @@ fn prepare_process(peers: usize) -> Result<Descriptors, Failed> {
 }
 
 /// Bootstraps the cluster in the background, immediately or on request.
-fn bootstrap(forming: Option<(Forming, bool)>, node: &mut Running) {
+fn bootstrap(forming: Option<(Forming, Bootstrapper)>, node: &Running) {
     match forming {
-        Some((forming, true)) => {
-            let first_key = node.first_key.take();
-            tokio::spawn(forming.run(node.founder(), first_key));
+        Some((forming, Bootstrapper::ThisNode)) => {
+            tokio::spawn(forming.run(node.founder()));
         }
-        Some((forming, false)) => {
+        Some((forming, Bootstrapper::Client | Bootstrapper::OtherNode)) => {
             tokio::spawn(forming.run_when_asked(node.founder()));
         }
         None => {}

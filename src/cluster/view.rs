@@ -39,7 +39,7 @@ pub async fn of(node: &Node) -> ClusterView {
         groups,
         changes: under_way(node),
         founding: node.founds(),
-        requires_keys: node.options.requires_keys,
+        requires_keys: node.requires_keys(),
         round_trip_ms: millis(cluster.round_trip()),
         insecure: node.options.insecure.clone(),
     }

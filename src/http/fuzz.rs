@@ -69,7 +69,7 @@ pub fn texts(bytes: &[u8]) {
         let _ = (RequestKey::of(&headers), events::resume(&headers));
         let (mut parts, ()) = Request::new(()).into_parts();
         parts.headers = headers;
-        let _ = origin::check(&NODE.1, &parts);
+        let _ = origin::check(&NODE.1, &parts, || false);
     }
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let _ = (text.parse::<LeaseId>(), text.parse::<KeyId>(), events::resource_names(Some(text)));

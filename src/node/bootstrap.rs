@@ -32,11 +32,16 @@ impl BootstrapRequest {
 impl Node {
     /// Asks this node to bootstrap its cluster if necessary, and returns the progress.
     pub fn form(&self) -> FormAnswer {
-        let formed = self.member().is_some() && self.founds().is_none();
+        let formed = self.is_formed();
         if !formed {
             self.forming.asked.notify_one();
         }
         FormAnswer { formed, waits_for: self.forming.waits_for.lock().clone() }
+    }
+
+    /// Returns true if this node knows the cluster to be bootstrapped.
+    pub fn is_formed(&self) -> bool {
+        self.member().is_some() && self.founds().is_none()
     }
 
     /// Returns the bootstrap configuration, or `None` on a node that joins an existing cluster.

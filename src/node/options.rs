@@ -66,9 +66,20 @@ pub struct WebOptions {
 
 impl WebOptions {
     /// Returns every origin whose pages may call the API.
-    pub fn origins(&self) -> impl Iterator<Item = &Origin> {
+    pub fn origins(&self) -> impl Iterator<Item = &Origin> + Clone {
         self.public_origins.iter().chain(&self.cors_origins)
     }
+}
+
+/// The condition under which a node requires API keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Auth {
+    /// Always.
+    On,
+    /// Never.
+    Off,
+    /// If the cluster had a key when the node started.
+    IfKeysExist,
 }
 
 /// The options of a node.
@@ -96,8 +107,10 @@ pub struct NodeOptions {
     pub checkpoint: CheckpointPolicy,
     /// Other machines may reach the HTTP port, according to [`ListenAddress::is_loopback`].
     pub is_exposed: bool,
-    /// Clients need an API key.
-    pub requires_keys: bool,
+    /// The condition under which clients need an API key.
+    pub auth: Auth,
+    /// The nodes bootstrap the cluster without a client's request, as with `--form`.
+    pub bootstraps_itself: bool,
     /// `/metrics` needs no API key.
     pub opens_metrics: bool,
     /// The first administrator key, if the operator supplies it.
@@ -130,7 +143,8 @@ impl NodeOptions {
             level_max: LEVEL_MAX,
             checkpoint: CheckpointPolicy::default(),
             is_exposed: false,
-            requires_keys: false,
+            auth: Auth::IfKeysExist,
+            bootstraps_itself: false,
             opens_metrics: false,
             admin_key: None,
             web: WebOptions::default(),

@@ -1,14 +1,15 @@
 //! The authentication flags of a server, and the administrator keys that it creates.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::BoolishValueParser;
 use clap::{Args, ValueEnum};
 use ratequeue_api::Secret;
 use ratequeue_link::ListenAddress;
 
-use super::run::Running;
+use super::key_file::KeyFile;
+use super::run::{Auth, Founder, Running, WebOptions};
 use crate::auth::secret;
 use crate::exit::{Exit, Failed};
 use crate::telemetry::stderr;
@@ -17,7 +18,8 @@ use crate::telemetry::stderr;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Authentication")]
 pub struct AuthArgs {
-    /// Require API keys [default: on, or off if --http is a loopback address]
+    /// Require API keys [default: on, except on a loopback address without --public-origin,
+    /// --trusted-proxy or --admin-key-file, if the cluster has no key at the start]
     #[arg(
         long, env = "RATEQUEUE_AUTH", value_enum, value_name = "MODE",
         num_args = 0..=1, require_equals = true, default_missing_value = "on"
@@ -30,7 +32,8 @@ pub struct AuthArgs {
     /// the cluster has keys
     #[arg(long, env = "RATEQUEUE_ADMIN_KEY_FILE", hide_env_values = true, value_name = "FILE")]
     admin_key_file: Option<PathBuf>,
-    /// Create and print another administrator key, to recover from a lost one
+    /// Create and print another administrator key, to recover from a lost one. It is saved as
+    /// admin-key in the data directory. Has no effect while that file has a valid key
     #[arg(long)]
     new_admin_key: bool,
 }
@@ -41,16 +44,34 @@ enum Mode {
     Off,
 }
 
+/// The party that bootstraps a cluster, and so gets its first key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Bootstrapper {
+    /// A client, with `cluster init`. A single node needs none.
+    Client,
+    /// This node, which has `--form` and the lowest id.
+    ThisNode,
+    /// The node with the lowest id, because this one has `--form`.
+    OtherNode,
+}
+
 impl AuthArgs {
-    /// Decides whether a node at this address requires keys, and warns if it is exposed without.
-    pub fn requires_keys(&self, http: &ListenAddress) -> bool {
-        if self.auth == Some(Mode::Off) && !http.is_loopback() {
+    /// Decides when a node at this address requires keys, and warns if it is exposed without.
+    pub fn mode(&self, http: &ListenAddress, web: &WebOptions) -> Auth {
+        let is_proxied = !web.public_origins.is_empty() || !web.trusted_proxies.is_empty();
+        let is_public = is_proxied || !http.is_loopback();
+        if self.auth == Some(Mode::Off) && is_public {
             tracing::warn!(
                 "{http} is open: --auth=off requires no API keys, so any client that reaches it \
                  has full access. Restrict access with a firewall or a private network"
             );
         }
-        self.auth.map_or(!http.is_loopback(), |mode| mode == Mode::On)
+        match self.auth {
+            Some(Mode::On) => Auth::On,
+            Some(Mode::Off) => Auth::Off,
+            None if is_public || self.admin_key_file.is_some() => Auth::On,
+            None => Auth::IfKeysExist,
+        }
     }
 
     /// Reads and validates `--admin-key-file`. No error contains any of its content.
@@ -72,25 +93,50 @@ impl AuthArgs {
         Ok(Some(Secret::new(text)))
     }
 
-    /// Prints the first key of a single-node cluster, and the key of `--new-admin-key` as soon as
-    /// the cluster has created it.
-    pub fn print_keys(&self, node: &mut Running) {
-        let print = |key: &Secret| drop(io::stdout().write_all(administrator_key(key).as_bytes()));
-        if let Some(key) = node.first_key.take() {
+    /// Gives the operator the keys that this node creates: the first key of its cluster, unless
+    /// another party bootstraps it, and the key of `--new-admin-key`.
+    pub fn deliver_keys(&self, node: &mut Running, data: &Path, bootstrapper: Bootstrapper) {
+        let (founder, file) = (node.founder(), KeyFile::in_directory(data));
+        match node.first_key.take() {
+            Some(key) if bootstrapper == Bootstrapper::ThisNode => file.save(&key),
+            Some(key) => print(&key),
+            None => {}
+        }
+        let creates_first = match bootstrapper {
+            Bootstrapper::Client => founder.started_formed(),
+            Bootstrapper::ThisNode => true,
+            Bootstrapper::OtherNode => false,
+        };
+        let creates_another = self.new_admin_key;
+        tokio::spawn(async move {
+            if creates_first && let Some(key) = founder.first_key().await {
+                file.save(&key);
+            }
+            if creates_another {
+                replace_lost_key(&founder, &file).await;
+            }
+        });
+    }
+}
+
+/// Carries out `--new-admin-key`. A flag that is left in a service's settings creates only one key.
+async fn replace_lost_key(founder: &Founder, file: &KeyFile) {
+    match founder.another_key(file.read()).await {
+        Ok(Some(key)) => {
+            file.save(&key);
             print(&key);
         }
-        if self.new_admin_key {
-            let creating = node.another_key();
-            tokio::spawn(async move {
-                match creating.await {
-                    Ok(key) => print(&key),
-                    Err(error) => {
-                        stderr::print(&format!("ratequeue: cannot create an API key: {error}"));
-                    }
-                }
-            });
-        }
+        Ok(None) => tracing::info!(
+            path = %file.path().display(),
+            "--new-admin-key: this file has a valid administrator key, so no other is created"
+        ),
+        Err(error) => stderr::print(&format!("ratequeue: cannot create an API key: {error}")),
     }
+}
+
+fn print(key: &Secret) {
+    // A closed stdout is no reason to stop serving.
+    drop(io::stdout().write_all(administrator_key(key).as_bytes()));
 }
 
 /// Formats the message that shows a new administrator key.

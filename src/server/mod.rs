@@ -2,6 +2,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod auth;
+mod key_file;
 pub(crate) mod logging;
 pub(crate) mod process;
 pub mod run;

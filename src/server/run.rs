@@ -27,7 +27,7 @@ use crate::service::{Service, ServiceError, peer_handler};
 pub use crate::config::Scheme;
 pub use crate::http::conn::base_path::BasePath;
 pub use crate::node::descriptors::{Descriptors, TooFewFiles};
-pub use crate::node::{Ended, NodeOptions, Origin, ShutdownError, StartError, WebOptions};
+pub use crate::node::{Auth, Ended, NodeOptions, Origin, ShutdownError, StartError, WebOptions};
 pub use crate::telemetry::stats::{Pinned, TooManyPinned};
 
 /// Two groups and their links cannot use more threads than this.
@@ -98,8 +98,7 @@ impl Listening {
     /// [`OpenError`] names the cause and the remedy.
     pub async fn open(self, options: NodeOptions, data: PathBuf) -> Result<Running, OpenError> {
         let runtime = Handle::current();
-        let creates_key = (options.requires_keys || options.admin_key.is_some())
-            && options.cluster.ids().len() == 1;
+        let creates_key = needs_first_key(&options) && options.cluster.ids().len() == 1;
         // Opening blocks on the disk, and health checks must be served meanwhile.
         let opening =
             tokio::task::spawn_blocking(move || runtime.block_on(Node::open(options, &data)));
@@ -139,7 +138,7 @@ impl Listening {
         let working = working.abort_handle();
 
         let Self { server, serving } = self;
-        // Before the routes open, so that no client can claim the first key.
+        // Before the routes open, so that a node which is ready has a key.
         let first_key = if creates_key {
             service.administrator_key(true, FIRST_KEY_TIMEOUT).await?
         } else {
@@ -150,13 +149,17 @@ impl Listening {
     }
 }
 
+fn needs_first_key(options: &NodeOptions) -> bool {
+    options.auth == Auth::On || options.admin_key.is_some()
+}
+
 /// Installs the key of `--admin-key-file` in an existing cluster that has no keys.
 ///
 /// A new cluster gets it as the last step of its bootstrap instead. The earlier steps send no key,
 /// and would be locked out.
 async fn install_admin_key(node: &Arc<Node>) {
     let founder = Founder { node: Arc::clone(node) };
-    if node.options.admin_key.is_some() && founder.is_formed() {
+    if node.options.admin_key.is_some() && node.started_formed() {
         founder.first_key().await;
     }
 }
@@ -174,15 +177,6 @@ pub struct Running {
 }
 
 impl Running {
-    /// Creates another administrator key, waiting for a quorum if necessary.
-    pub fn another_key(&self) -> impl Future<Output = Result<Secret, ServiceError>> + Send + use<> {
-        let service = Service::new(Arc::clone(&self.node));
-        async move {
-            let key = service.administrator_key(false, ANOTHER_KEY_TIMEOUT).await?;
-            key.ok_or_else(ServiceError::unexpected_reply)
-        }
-    }
-
     /// Returns a handle for bootstrapping the cluster.
     pub fn founder(&self) -> Founder {
         Founder { node: Arc::clone(&self.node) }
@@ -215,26 +209,20 @@ impl Running {
     }
 }
 
-/// A handle for bootstrapping the cluster of a running node.
+/// A handle for bootstrapping the cluster of a running node, and for creating its administrator keys.
 pub struct Founder {
     node: Arc<Node>,
-}
-
-/// The result of [`Founder::first_key`].
-#[derive(Debug)]
-pub enum FirstKey {
-    /// The node requires no keys, or the operator has supplied the first one.
-    NotNeeded,
-    /// A newly generated key.
-    Made(Secret),
-    /// The cluster already has keys.
-    Exists,
 }
 
 impl Founder {
     /// Returns true if this node knows the cluster to be bootstrapped.
     pub fn is_formed(&self) -> bool {
-        self.node.member().is_some() && self.node.founds().is_none()
+        self.node.is_formed()
+    }
+
+    /// Returns true if the cluster was already bootstrapped when this node started.
+    pub fn started_formed(&self) -> bool {
+        self.node.started_formed()
     }
 
     /// Resolves when a client asks this node to bootstrap the cluster.
@@ -254,21 +242,38 @@ impl Founder {
         }
     }
 
-    /// Creates the first administrator key unless the cluster has keys. Waits for a quorum.
-    pub async fn first_key(&self) -> FirstKey {
-        let service = Service::new(Arc::clone(&self.node));
-        let is_supplied = self.node.options.admin_key.is_some();
-        if !self.node.options.requires_keys && !is_supplied {
-            return FirstKey::NotNeeded;
+    /// Creates the first administrator key if the node needs one and the cluster has none. Waits for
+    /// the bootstrap and for a quorum. Returns the key only if it was generated here.
+    pub async fn first_key(&self) -> Option<Secret> {
+        if !needs_first_key(&self.node.options) {
+            return None;
         }
+        self.formed().await;
+        let service = Service::new(Arc::clone(&self.node));
         while !service.has_keys() {
             match service.administrator_key(true, ANOTHER_KEY_TIMEOUT).await {
-                Ok(Some(key)) => return FirstKey::Made(key),
-                Ok(None) => break,
+                Ok(key) => return key,
                 Err(error) => tracing::debug!(%error, "the first API key is not created yet"),
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        if is_supplied { FirstKey::NotNeeded } else { FirstKey::Exists }
+        None
+    }
+
+    /// Creates another administrator key, unless `saved` is a valid one. Waits for the bootstrap and
+    /// for a quorum.
+    ///
+    /// # Errors
+    /// If the cluster rejects the key.
+    pub async fn another_key(&self, saved: Option<Secret>) -> Result<Option<Secret>, ServiceError> {
+        self.formed().await;
+        let service = Service::new(Arc::clone(&self.node));
+        while !service.catch_up_on_keys().await {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        if saved.is_some_and(|key| service.is_administrator(&key)) {
+            return Ok(None);
+        }
+        service.administrator_key(false, ANOTHER_KEY_TIMEOUT).await
     }
 }

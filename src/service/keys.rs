@@ -69,6 +69,23 @@ impl Service {
         &self.node.options
     }
 
+    /// Returns true if clients need an API key.
+    pub fn requires_keys(&self) -> bool {
+        self.node.requires_keys()
+    }
+
+    /// Checks that a client without a key may create the first one, as the last step of a bootstrap.
+    pub async fn check_first_key(&self) -> Result<(), ServiceError> {
+        if self.options().admin_key.is_some() {
+            // The first key is the operator's, so no client may take its place. Install it now, so
+            // that it works as soon as `cluster init` returns.
+            self.administrator_key(true, Duration::ZERO).await?;
+        } else if self.node.is_bootstrapped_by_client() {
+            return Ok(());
+        }
+        Err(Denied::Unauthenticated.into())
+    }
+
     /// Identifies the client of a request.
     ///
     /// # Errors
@@ -113,7 +130,7 @@ impl Service {
 
     /// Resolves within [`VALIDITY_INTERVAL`] after [`Self::is_valid`] becomes false.
     pub async fn invalidated(&self, caller: &Caller) {
-        if !self.options().requires_keys {
+        if !self.requires_keys() {
             return std::future::pending().await;
         }
         while self.is_valid(caller) {
@@ -196,7 +213,7 @@ impl Service {
     /// Returns the group that stores the keys, if they are enforced. A node that has not joined a
     /// cluster has nothing to protect.
     fn key_store(&self) -> Option<&Group> {
-        self.global().filter(|_| self.options().requires_keys)
+        self.global().filter(|_| self.requires_keys())
     }
 
     /// Creates an API key and returns its secret, which is not stored. With `is_first`, fails if
@@ -279,7 +296,8 @@ impl Service {
         loop {
             // Read first, so that a node with keys can start on a disk too full for a command.
             if is_first && self.has_keys_linearizable().await {
-                return Ok(None);
+                // An attempt with an unknown outcome may have created it.
+                return Ok((is_generated && self.is_administrator(&text)).then_some(text));
             }
             let change = KeyChange::Create { key: Arc::clone(&key), is_first };
             let Err(error) = self.change_key(request.clone(), change).await else {
@@ -288,23 +306,36 @@ impl Service {
             if matches!(&*error.cause, Cause::Refused(Refusal::KeysExist)) {
                 return Ok(None);
             }
-            let is_starting = matches!(
+            let is_temporary = matches!(
                 &*error.cause,
                 Cause::NotJoined
                     | Cause::Unavailable(
-                        SubmitError::FeatureNotEnabled { .. } | SubmitError::NoQuorum
+                        SubmitError::FeatureNotEnabled { .. }
+                            | SubmitError::NoQuorum
+                            | SubmitError::UnknownOutcome
                     )
             );
-            if !is_starting || Instant::now() >= deadline {
+            if !is_temporary || Instant::now() >= deadline {
                 return Err(error);
             }
             sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn has_keys_linearizable(&self) -> bool {
+    /// Returns true if a key is valid on this node's replica, and has the scope `cluster`.
+    pub fn is_administrator(&self, key: &Secret) -> bool {
+        let key = self.global().and_then(|it| Credentials::Key(key.expose()).verify_locally(it));
+        key.is_some_and(|key| key.allows_on_some(Action::Cluster))
+    }
+
+    /// Tries to apply all acknowledged changes of keys, and returns true on success.
+    pub async fn catch_up_on_keys(&self) -> bool {
         let Some(global) = self.global() else { return false };
-        global.read_barrier().await.is_ok() && self.has_keys()
+        global.read_barrier().await.is_ok()
+    }
+
+    async fn has_keys_linearizable(&self) -> bool {
+        self.catch_up_on_keys().await && self.has_keys()
     }
 
     async fn change_key(

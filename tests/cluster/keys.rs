@@ -1,6 +1,8 @@
 //! API keys in a cluster. A new key is valid on every node at once, and a revoked key is rejected
 //! by every node that has learned of the revocation.
 
+use std::fs;
+
 use serde_json::json;
 
 use crate::cluster::{Cluster, REGION, assert_success};
@@ -129,4 +131,47 @@ async fn a_supplied_first_key_is_the_only_one_after_init() {
 
     let keys = cluster.at(2).with_key(&key).get("/v1/keys").await;
     assert_eq!(keys.is(200).body["items"].as_array().unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_running_cluster_gives_its_first_key_only_to_the_owner_of_a_data_directory() {
+    let _machine = MachineLock::shared();
+    let mut cluster = Cluster::formed(3).await;
+    for id in 1..=3 {
+        cluster.node_mut(id).stop().await;
+        cluster.node_mut(id).args.push("--auth=on".to_owned());
+    }
+    // Without a quorum, the node cannot have created the key yet.
+    cluster.node_mut(2).start().await;
+    let first = json!({"name": "anyone", "scopes": [{"action": "cluster"}]});
+    cluster.at(2).post("/v1/keys", first).await.problem(401, "unauthenticated");
+
+    for id in [1, 3] {
+        cluster.node_mut(id).start().await;
+    }
+    let saved = || {
+        let files = cluster.members.values().map(|member| member.data.join("admin-key"));
+        files.filter_map(|file| fs::read_to_string(file).ok()).collect::<Vec<_>>()
+    };
+    let key = eventually("a node has saved the key", async || saved().pop()).await;
+    let admin = cluster.at(2).with_key(key.trim());
+    catch_up(&admin).await;
+    assert_eq!(admin.get("/v1/keys").await.body["items"].as_array().unwrap().len(), 1);
+    assert_eq!(saved().len(), 1);
+}
+
+#[tokio::test]
+async fn a_node_that_missed_the_first_key_requires_it_once_it_has_caught_up() {
+    let _machine = MachineLock::shared();
+    let mut cluster = Cluster::formed(3).await;
+    cluster.node_mut(3).stop().await;
+    let created = create_reader_key(cluster.at(1)).await;
+    cluster.node_mut(3).start().await;
+
+    let reader = cluster.at(3).with_key(created.str("key"));
+    let knows_key = async || reader.get("/v1/keys/self").await.is_success().then_some(());
+    eventually("node 3 authenticates the key", knows_key).await;
+    cluster.at(3).get("/v1/resources").await.problem(401, "unauthenticated");
+    // The other nodes have not restarted.
+    cluster.at(1).get("/v1/resources").await.is(200);
 }

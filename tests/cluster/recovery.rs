@@ -76,6 +76,8 @@ async fn assert_held(client: &Client, leases: &[ApiResponse]) {
 async fn a_cluster_is_restored_from_the_data_directory_of_its_last_node() {
     let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
+    // The backup has a key, which the restarted nodes would otherwise require.
+    cluster.members.values_mut().for_each(|member| member.args.push("--auth=off".to_owned()));
     let (client, backup) = (cluster.at(1).clone(), temp_path(&cluster, "last.rqb"));
     for (name, placement, slots) in [("pool", REGION, 400), ("one", REGION, 1), ("all", GLOBAL, 9)]
     {

@@ -35,6 +35,23 @@ async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
     stop(up, Signal::TERM, &pids).await;
 }
 
+#[tokio::test]
+async fn up_restarts_a_cluster_that_has_a_key() {
+    let _machine = MachineLock::shared();
+    let cluster = Cluster::configured(1);
+    let data = cluster.test_dir().path().join("up");
+    let mut up = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
+    up.args(["cluster", "up", "--cluster"]).arg(&cluster.file).arg("--data").arg(&data);
+    let (first, _) = start(&mut up, "Ctrl-C stops them").await;
+    let reader = cluster.at(1).scoped("read", &["*"]).await;
+    stop(first, Signal::TERM, &[]).await;
+
+    let (second, _) = start(&mut up, "Ctrl-C stops them").await;
+    cluster.at(1).get("/v1/resources").await.problem(401, "unauthenticated");
+    reader.get("/v1/resources").await.is(200);
+    stop(second, Signal::TERM, &[]).await;
+}
+
 /// Starts a command, and returns it with its output up to the line that has `ready`.
 async fn start(command: &mut Command, ready: &str) -> (Child, String) {
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);

@@ -5,7 +5,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ratequeue::run::{
-    BasePath, Descriptors, Listening, NodeOptions, Pinned, Scheme, consensus_runtime,
+    Auth, BasePath, Descriptors, Listening, NodeOptions, Pinned, Scheme, consensus_runtime,
 };
 use ratequeue_api::Secret;
 use ratequeue_limiter::ResourceName;
@@ -34,13 +34,12 @@ impl InProcessNode {
 
     /// Starts a node that requires API keys. Its client has the admin key.
     pub async fn with_keys() -> Self {
-        Self::with(|options| NodeOptions { requires_keys: true, ..options }).await
+        Self::with(|options| NodeOptions { auth: Auth::On, ..options }).await
     }
 
     /// Starts a node that requires API keys, except for its metrics.
     pub async fn with_open_metrics() -> Self {
-        Self::with(|options| NodeOptions { requires_keys: true, opens_metrics: true, ..options })
-            .await
+        Self::with(|options| NodeOptions { auth: Auth::On, opens_metrics: true, ..options }).await
     }
 
     /// Starts a node whose metrics always list these resources.

@@ -1,5 +1,6 @@
 //! Tests of a single node as a process.
 
+mod access;
 mod audit;
 mod backup;
 mod bounds;

@@ -46,6 +46,36 @@ async fn a_lost_admin_key_can_be_replaced_and_revoked() {
 }
 
 #[tokio::test]
+async fn new_admin_key_creates_no_key_while_the_saved_one_is_valid() {
+    let start = Start::with(&["dev", "--auth=on"]);
+    let (mut node, _, first) = start_with_admin_key(&start).await;
+    node.kill().await.unwrap();
+    let restart = Start::with(&["dev", "--new-admin-key"]).data(&start.data);
+    let saved = || fs::read_to_string(start.data.join("admin-key")).unwrap().trim().to_owned();
+    let (mut node, _, second) = start_with_admin_key(&restart).await;
+    assert_eq!(saved(), second);
+    node.kill().await.unwrap();
+
+    let mut node = restart.process();
+    let mut lines = BufReader::new(node.stdout.take().unwrap()).lines();
+    let client = Client::new(url_in(&lines.next_line().await.unwrap().unwrap()).unwrap());
+    let has_checked = async || restart.stderr().contains("no other is created").then_some(());
+    eventually("the node has checked the saved key", has_checked).await;
+    let admin = client.with_key(&first);
+    assert_eq!(admin.get("/v1/keys").await.is(200).body["items"].as_array().unwrap().len(), 2);
+    let own = client.with_key(&second).get("/v1/keys/self").await;
+    admin.delete(&format!("/v1/keys/{}", own.is(200).str("id"))).await.is(204);
+    node.kill().await.unwrap();
+    while let Some(line) = lines.next_line().await.unwrap() {
+        assert_eq!(key_in(&line), None);
+    }
+
+    // The saved key is revoked now, so it is replaced.
+    let (_node, _, third) = start_with_admin_key(&restart).await;
+    assert!(saved() == third && third != second);
+}
+
+#[tokio::test]
 async fn an_api_key_is_in_no_log_metric_file_or_error() {
     let start = Start::with(&["dev", "--auth=on"]).env("RATEQUEUE_LOG", "trace");
     let (mut node, url, key) = start_with_admin_key(&start).await;

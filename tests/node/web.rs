@@ -153,7 +153,7 @@ async fn a_node_without_keys_serves_no_data_to_foreign_pages() {
     // cross-site request.
     for path in ["/v1/resources", "/v1/cluster/groups/local/copy", "/metrics", "/v1/events"] {
         let rebound = get(path, ("host", "page.example:7600")).await;
-        rebound.problem(403, "forbidden").assert_detail(&["Host", "--public-origin"]);
+        rebound.problem(403, "forbidden").assert_detail(&["Host", "--auth"]);
         get(path, ("sec-fetch-site", "cross-site")).await.problem(403, "forbidden");
     }
     // Allowed: IP addresses, localhost, names without a dot, and the advertised name.
@@ -184,7 +184,7 @@ async fn a_node_without_keys_serves_no_data_to_foreign_pages() {
 #[tokio::test]
 async fn the_public_origin_counts_as_the_nodes_own() {
     let public = "https://rq.example";
-    let node = Start::with(&["dev", "--public-origin", public]).run().await;
+    let node = Start::with(&["dev", "--auth=off", "--public-origin", public]).run().await;
     node.client.create("r", concurrency(1)).await;
     let patch = async |headers: &[(&str, &str)]| {
         let body = json!({"limits": concurrency(2)});
@@ -201,7 +201,7 @@ async fn the_public_origin_counts_as_the_nodes_own() {
 #[tokio::test]
 async fn the_audit_log_shows_the_client_behind_a_trusted_proxy_only() {
     for (trusted, is_logged) in [("127.0.0.1", true), ("10.0.0.0/8", false)] {
-        let node = Start::with(&["dev", "--trusted-proxy", trusted]).run().await;
+        let node = Start::with(&["dev", "--auth=off", "--trusted-proxy", trusted]).run().await;
         let headers = [("x-forwarded-for", "192.0.2.7")];
         node.client.request(Method::DELETE, "/v1/resources/r", &headers, None).await;
         let log = node.stderr();

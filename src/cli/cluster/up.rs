@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
 use super::init::CONTINUES;
-use super::{ClusterArgs, Nodes, POLL_INTERVAL, init};
+use super::{ClusterArgs, NodeReport, Nodes, POLL_INTERVAL, PollError, init};
 use crate::cli::connection::Access;
 use crate::cli::output::print;
 use crate::config::{ClusterFile, RegionConfig};
@@ -80,7 +80,10 @@ impl Up {
         let pids = children.iter().filter_map(|(_, child)| child.id()).collect();
 
         let running = async {
-            self.wait_started(&nodes).await?;
+            // Only a bootstrapped cluster can require a key.
+            if self.wait_started(&nodes).await?.iter().any(needs_key) {
+                return work(pids).await;
+            }
             let formed = init(&nodes, file, BOOTSTRAP_TIMEOUT).await.map_err(|failed| {
                 let stopped = "The nodes are stopped: try again when the machine is less busy";
                 Failed::new(failed.exit, failed.text.replace(CONTINUES, stopped))
@@ -174,12 +177,13 @@ impl Up {
         self.data.join(format!("node-{id}.log"))
     }
 
-    async fn wait_started(&self, nodes: &Nodes) -> Result<(), Failed> {
+    async fn wait_started(&self, nodes: &Nodes) -> Result<Vec<NodeReport>, Failed> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
             let polled = nodes.poll().await?;
-            let Some(unreachable) = polled.iter().find(|polled| polled.view.is_err()) else {
-                return Ok(());
+            let is_unreachable = |polled: &&NodeReport| polled.view.is_err() && !needs_key(polled);
+            let Some(unreachable) = polled.iter().find(is_unreachable) else {
+                return Ok(polled);
             };
             if Instant::now() > deadline {
                 let log = self.log_of(unreachable.node.id);
@@ -238,6 +242,10 @@ impl Up {
         }
         Failed::new(Exit::Failed, "all nodes have exited")
     }
+}
+
+fn needs_key(polled: &NodeReport) -> bool {
+    polled.view.as_ref().is_err_and(PollError::needs_key)
 }
 
 /// Checks that all addresses are free before any node starts.

@@ -17,7 +17,7 @@ use serde::Deserialize;
 
 use super::leases::{bad_cursor, page_cursor, page_items};
 use super::respond;
-use crate::auth::{Caller, Denied, secret};
+use crate::auth::{Caller, secret};
 use crate::http::audit::Created;
 use crate::http::convert;
 use crate::http::extract::{Json, QueryParams, RequestKey};
@@ -64,12 +64,9 @@ pub async fn create(
 ) -> Result<Response, Failure> {
     let draft = draft(&body)?;
     // If keys are required, a client without one can only create the first.
-    let is_first = service.options().requires_keys && caller.key().is_none();
-    if is_first && service.options().admin_key.is_some() {
-        // The first key is the operator's, so no client may take its place. Install it now, so
-        // that it works as soon as `cluster init` returns.
-        service.administrator_key(true, Duration::ZERO).await?;
-        return Err(Denied::Unauthenticated.into());
+    let is_first = service.requires_keys() && caller.key().is_none();
+    if is_first {
+        service.check_first_key().await?;
     }
     let can_administer = draft.scopes.iter().any(|scope| scope.action == Action::Cluster);
     if is_first && !can_administer {

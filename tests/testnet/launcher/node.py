@@ -24,7 +24,11 @@ def serve(
     env: dict[str, str] | None = None,
     stop: signal.Signals = signal.SIGKILL,
 ) -> Iterator[Node]:
-    """Runs `ratequeue ARGS` (by default `dev`), and yields the node once it is ready."""
+    """Runs `ratequeue ARGS` (by default `dev`), and yields the node once it is ready.
+
+    The node requires no API key unless `args` has `--auth`, even if its data has keys.
+    """
+    env = {"RATEQUEUE_AUTH": "off"} | (env or {})
     command = [binary, *(args or ["dev"]), "--http", "127.0.0.1:0", "--data", data]
     with running(command, until="\n", env=env, stop=stop) as (pid, line):
         port = re.search(r"http://127\.0\.0\.1:(\d+)", line)
