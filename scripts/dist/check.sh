@@ -46,11 +46,11 @@ stop() {
   same "the exit code after SIGTERM" 0 "$code"
 }
 
-# Asks the node for a lease, as a worker does.
+# Asks the node for a lease, as a worker does. The arguments are for curl.
 acquire() {
   local json='Content-Type: application/json' limits='{"limits":{"calls":{"kind":"concurrency","quota":8}}}'
-  curl -s -X PUT -H "$json" -d "$limits" "$url/v1/resources/check" >"$work/put"
-  curl -s -H "$json" -d '{}' "$url/v1/resources/check/acquire" >"$work/lease"
+  curl -s "$@" -X PUT -H "$json" -d "$limits" "$url/v1/resources/check" >"$work/put"
+  curl -s "$@" -H "$json" -d '{}' "$url/v1/resources/check/acquire" >"$work/lease"
   has "$work/lease" '"state":"held"'
 }
 
@@ -92,7 +92,7 @@ tarball() {
   install -d -o 65532 -g 65532 "$root/data"
   local inside=(chroot --userspec=65532:65532 --groups= "$root" /ratequeue)
   version=$("${inside[@]}" --version)
-  start "${inside[@]}" dev --http 127.0.0.1:0 --data /data --public-origin http://in-dns.example
+  start "${inside[@]}" dev --http 127.0.0.1:0 --data /data --auth=off --public-origin http://in-dns.example
   acquire
   passed
 
@@ -142,10 +142,11 @@ image() {
 
 # On the system below `root`: runs the command line of the unit, as its user and with its settings.
 start_unit() {
-  local line
-  line=$(sed -n 's/^ExecStart=//p' "$root/usr/lib/systemd/system/ratequeue.service")
+  local unit=$root/usr/lib/systemd/system/ratequeue.service line settings
+  line=$(sed -n 's/^ExecStart=//p' "$unit")
+  settings=$(sed -n 's/^EnvironmentFile=-\(.*\)/[ ! -e \1 ] || . \1;/p' "$unit")
   start chroot "$root" setpriv --reuid=ratequeue --regid=ratequeue --init-groups \
-    sh -c "set -a; . /etc/default/ratequeue; exec $line"
+    sh -c "set -a; $settings exec $line"
 }
 
 package() {
@@ -172,7 +173,11 @@ root:root 755 /usr/bin/ratequeue" "$(cat "$work/said")"
   dpkg-deb --extract "$root/old.deb" "$work/contents"
   has_manual "$work/contents/usr/share/doc/ratequeue"
   start_unit
-  acquire
+  same "the status without a key" 401 "$(curl -s -o /dev/null -w '%{http_code}' "$url/v1/resources")"
+  local key_file=$root/var/lib/ratequeue/admin-key authorization
+  for _ in {1..100}; do [ -s "$key_file" ] || sleep 0.1; done
+  authorization="Authorization: Bearer $(cat "$key_file")"
+  acquire -H "$authorization"
   stop
   passed
 
@@ -188,14 +193,18 @@ case "$*" in *is-enabled*) echo enabled ;; esac
 END
   chmod +x "$root/usr/bin/systemctl"
   echo '# mine' >>"$root/etc/ratequeue/cluster.toml"
+  # An installation without this file must not start to require keys.
+  rm "$root/etc/ratequeue/auth.env"
   dpkg-deb --raw-extract "$root/old.deb" "$work/new"
   sed -i 's/^Version: .*/&+next/' "$work/new/DEBIAN/control"
   dpkg-deb --root-owner-group -Znone --build "$work/new" "$root/new.deb" >/dev/null
   run dpkg --install /new.deb
   has "$root/told" 'restart ratequeue.service'
   has "$root/etc/ratequeue/cluster.toml" '# mine'
+  run test ! -e /etc/ratequeue/auth.env
+  run sh -c '! grep ^RATEQUEUE_AUTH /etc/default/ratequeue'
   start_unit
-  curl -s "$url/v1/resources/check" >"$work/resource"
+  curl -s -H "$authorization" "$url/v1/resources/check" >"$work/resource"
   has "$work/resource" '"name":"check"'
   stop
   passed
@@ -206,6 +215,7 @@ END
   run test ! -e /usr/bin/ratequeue
   run test -s /var/lib/ratequeue/identity.json
   run test -s /etc/ratequeue/cluster.toml
+  run touch /etc/ratequeue/auth.env
   run dpkg --purge ratequeue
   run test ! -e /var/lib/ratequeue
   run test ! -e /etc/ratequeue
