@@ -82,7 +82,7 @@ def test_boto3_is_charged_its_usage_under_the_preset(operation, setup):
 def test_a_pool_of_regions_fails_over(setup):
     east, west = setup(script=[{"status": 403}]), setup(script=[bedrock.REPLIES["invoke_model"]])
     clients = {s.name.replace("/m", "/{model}"): claude(anthropic.AnthropicBedrock, s.url) for s in (east, west)}
-    with ratequeue.wrap_pool(clients, client=east.client, isolate=True) as pool:
+    with ratequeue.wrap_pool(clients, client=east.client) as pool:
         assert pool.messages.create(**CHAT).usage
     assert west.charged() == ONE_CALL
 

@@ -180,12 +180,13 @@ def test_the_applications_own_deadline_counts_as_a_failure(setup, skip_time):
     assert requests(hung, healthy) == [2, 1]
 
 
-@pytest.mark.parametrize("isolate", [True, False])
+@pytest.mark.parametrize("options", [{}, {"isolate": False}])
 @pytest.mark.parametrize("host", ["localhost", "127.0.0.1"])
-def test_credentials_stay_with_their_origin(isolate, host, setup, caplog):
+def test_credentials_stay_with_their_origin(options, host, setup):
+    isolate = not options
     first, second = setup(script=[BROKEN]), setup()
     second.url = second.url.replace("127.0.0.1", host)
-    with pooled(first, second, isolate=isolate) as pool:
+    with pooled(first, second, **options) as pool:
         copy = pool.with_options(
             api_key="only-1", default_headers={"Helicone-Auth": "only-2"}, default_query={"subscription-key": "only-3"}
         )
@@ -198,28 +199,22 @@ def test_credentials_stay_with_their_origin(isolate, host, setup, caplog):
     assert other["headers"]["traceparent"] == "00-1"
     assert other["headers"]["authorization"] == ("Bearer mock" if isolate and is_foreign else "Bearer only-1")
 
-    named = [each.split("'")[1] for each in warnings(caplog) if "isolate=True" in each]
-    expected = ["api_key", "Helicone-Auth", "subscription-key", "Ocp-Apim-Subscription-Key", "sig"]
-    assert named == (expected if is_foreign and not isolate else [])
-    assert "only-" not in "".join(warnings(caplog))
 
-
-@pytest.mark.parametrize("isolate", [True, False])
-def test_the_credentials_of_an_http_client_stay_with_their_origin(isolate, setup, caplog):
+@pytest.mark.parametrize("options", [{}, {"isolate": False}])
+def test_the_credentials_of_an_http_client_stay_with_their_origin(options, setup):
+    isolate = not options
     first, second = setup(script=[BROKEN]), setup()
     second.url = second.url.replace("127.0.0.1", "localhost")
     headers = {"Helicone-Auth": "only-1", "traceparent": "00-1"}
     with (
         httpx2.Client(headers=headers, params={"sig": "only-2"}, cookies={"a": "only-3"}, auth=("a", "b")) as http,
-        pooled(first, second, isolate=isolate) as pool,
+        pooled(first, second, **options) as pool,
     ):
         chat(pool.with_options(http_client=http), False)
     own, other = (each.account.counts()["last"] for each in (first, second))
     assert [json.dumps(each).count("only-") for each in (own, other)] == [3, 0 if isolate else 3]
     assert other["headers"]["authorization"] == ("Bearer mock" if isolate else own["headers"]["authorization"])
     assert other["headers"]["traceparent"] == "00-1"
-    named = [each.split("'")[1] for each in warnings(caplog) if "isolate=True" in each]
-    assert named == ([] if isolate else ["helicone-auth", "sig", "auth", "cookies"])
 
 
 @pytest.mark.parametrize("name", ["config", "profile", "workspace_id", "a_later_setting"])
@@ -234,7 +229,7 @@ def test_only_known_settings_reach_another_origin(name, setup):
 
     first, second = setup(), setup()
     second.url = second.url.replace("127.0.0.1", "localhost")
-    with pooled(first, second, make=lambda url: Recording(api_key="mock", base_url=url), isolate=True) as pool:
+    with pooled(first, second, make=lambda url: Recording(api_key="mock", base_url=url)) as pool:
         pool.with_options(timeout=9, **{name: "only"})
     assert received == [{"timeout": 9, name: "only"}, {"timeout": 9}]
 

@@ -78,16 +78,16 @@ def wrap_pool(
     provider: Optional[str] = None,
     load: Union[Load, Callable[[Any], Load], None] = None,
     client: Union[Client, AsyncClient, None] = None,
-    isolate: bool = False,
+    isolate: bool = True,
     **options: Unpack[_limited.SharedOptions],
 ) -> T:
     """Returns a client that sends each request through whichever of several deployments is free first.
 
-        client = ratequeue.wrap_pool({"azure": AzureOpenAI(...), "openai": OpenAI()}, isolate=True)
+        client = ratequeue.wrap_pool({"azure": AzureOpenAI(...), "openai": OpenAI()})
 
     ``targets``: up to 16 clients by resource name, in order of preference. All are of ``openai`` or all of ``anthropic``, and
-    all blocking or all async. The result has the type of the first. ``isolate``: keeps the credentials, headers and query
-    parameters that are given to the pool at the first client's origin. The other arguments are those of :func:`wrap`.
+    all blocking or all async. The result has the type of the first. The credentials, headers and query parameters that are
+    given to the pool stay at the first client's origin, unless ``isolate`` is False. The other arguments are those of :func:`wrap`.
 
     After a 401 to 404, 408, 429, 5xx or connection error, a request moves to a deployment that it has not tried. When none is
     left it starts over, up to ``max_retries`` times. A deployment that fails twice in a row comes last until a probe succeeds.

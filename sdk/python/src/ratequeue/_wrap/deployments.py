@@ -126,25 +126,25 @@ class Deployments:
     def options_for(self, member: Member, options: Any) -> Any:
         """Returns a copy of the SDK's options of a request, for one member."""
         options = copy.copy(options)
-        if self._is_foreign(member):
+        if self._is_isolated(member):
             if options.headers:
-                options.headers = isolation.fields(options.headers, "header", member.name, self.isolate)
+                options.headers = isolation.fields(options.headers, "header")
             if options.params:
-                options.params = isolation.fields(options.params, "parameter", member.name, self.isolate)
+                options.params = isolation.fields(options.params, "parameter")
         return options
 
     def copy_for(self, member: Member, make_copy: Callable[..., Any], changes: Mapping[str, Any]) -> Any:
         """Copies one member's client with the arguments of the pool's ``with_options``."""
-        if not self._is_foreign(member):
+        if not self._is_isolated(member):
             return make_copy(**changes)
-        client = make_copy(**isolation.settings(changes, member.name, self.isolate))
+        client = make_copy(**isolation.settings(changes))
         if changes.get("http_client") is not None:
-            isolation.screen_http_client(client._client, member.name, self.isolate)
+            isolation.screen_http_client(client._client)
         return client
 
-    def _is_foreign(self, member: Member) -> bool:
+    def _is_isolated(self, member: Member) -> bool:
         own, first = member.client.base_url, self.first.base_url
-        return (own.scheme, own.host, own.port) != (first.scheme, first.host, first.port)
+        return self.isolate and (own.scheme, own.host, own.port) != (first.scheme, first.host, first.port)
 
     def failover_options(self, plan: Attempt) -> dict[str, Any]:
         timeout = plan.options.get("timeout")
