@@ -137,6 +137,32 @@ def test_few_threads_have_a_request_in_flight(ratequeue_node, make, client, monk
         assert [result.result() for result in results] == [None] * waiters
 
 
+def test_an_extend_does_not_wait_behind_the_acquires_of_other_tasks(ratequeue_node, make, monkeypatch):
+    monkeypatch.setattr(descriptors, "CONNECTIONS_PER_NODE_MAX", 2)
+    # Different resources are not batched.
+    names, may_continue = [make() for _ in range(5)], threading.Event()
+
+    def delay_acquires(seen):
+        if seen.action == "acquire":
+            may_continue.wait()
+
+    async def run():
+        async with AsyncClient(front.url) as client, client.acquire(names[0]) as lease:
+            front.intercept = delay_acquires
+            tasks = [asyncio.create_task(client.acquire(name).open()) for name in names[1:]]
+            try:
+                await asyncio.to_thread(eventually, "an acquire is in flight", lambda: len(front.seen) > 1)
+                await lease.extend()
+                assert [seen.action for seen in front.seen] == ["acquire", "acquire", "extend"]
+            finally:
+                may_continue.set()
+            for other in await asyncio.gather(*tasks):
+                await other.release()
+
+    with gateway(ratequeue_node.url) as front:
+        asyncio.run(run())
+
+
 def test_an_extend_does_not_wait_behind_the_acquires_of_other_threads(ratequeue_node, make, monkeypatch):
     monkeypatch.setattr(descriptors, "CONNECTIONS_PER_NODE_MAX", 2)
     name, may_continue = make(slots=10), threading.Event()
@@ -303,7 +329,10 @@ def failing_among_others(failures, choice="allow"):
         if send.request.headers["idempotency-key"] == "other" or len(played.sent) > 2 * failures:
             return answer(send, HELD)
         other = wire.acquire_request("r", 1, None, 5, None, "other", None)
+        # The other acquire is granted at the end of this attempt.
+        played.now += send.timeout
         played.run(acquiring.acquire(played.core, other, Attempt(), None))
+        played.now -= send.timeout
         return NoResponse(send.url, "timed out", unsent=False, timed_out=True)
 
     played = Played(play, choice)
@@ -322,7 +351,7 @@ def test_there_is_no_outage_while_other_acquires_succeed(choice):
 )
 def test_an_acquire_that_never_gets_through_fails_in_time(timeout, error, by):
     played = failing_among_others(1000)
-    with pytest.raises(getattr(ratequeue, error), match="completing other acquires"):
+    with pytest.raises(getattr(ratequeue, error), match="did not decide the acquire in time"):
         played.open(timeout=timeout)
     assert played.now < 1000 + by
     assert len(played.background) == 1, "it may have been granted, so it is abandoned"

@@ -91,6 +91,8 @@ class Fake:
                 step = self.steps[at]
                 why = self._unlike(step, node, method, path, headers, body)
                 if not why and not (self.taken[at] and not step.get("repeat")):
+                    if step.get("new_key") and self.acquires[-1][0] in dict(self.acquires[:-1]):
+                        self.wrong.append("the key is not new")
                     self._at, self.taken[at] = at, self.taken[at] + 1
                     return step
                 if not (self.taken[at]):
@@ -325,7 +327,7 @@ def check(scenario: dict[str, Any], kind: str) -> None:
     assert took <= within
     assert [step for step, taken in zip(fake.steps, fake.taken) if not taken] == []
     body_of_key = dict(fake.acquires)
-    assert len(body_of_key) <= len(all_seen)
+    assert len(body_of_key) <= len(all_seen) + sum("new_key" in step for step in fake.steps)
     assert all(body == body_of_key[key] for key, body in fake.acquires)
 
 

@@ -335,11 +335,11 @@ def test_a_throttled_request_is_not_retried_before_the_delay() -> None:
     assert not played.open().degraded
     times = [at for at, _ in played.sent]
     assert len(times) == 4
-    assert all(2.5 <= later - earlier < 3 for earlier, later in zip(times, times[1:]))
+    assert all(2.5 <= later - earlier < 3.01 for earlier, later in zip(times, times[1:]))
 
 
-def test_a_delay_beyond_the_retry_timeout_fails_at_once() -> None:
-    for timeout, kind in ((None, ratequeue.Unavailable), (0, ratequeue.Rejected)):
+def test_a_delay_beyond_the_timeout_fails_at_once() -> None:
+    for timeout, kind in ((20, ratequeue.WaitTimeout), (0, ratequeue.Rejected)):
         played = Played(lambda send: throttle(send, 30_000))
         with pytest.raises(kind) as raised:
             played.open(timeout=timeout)

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Any, Callable, Optional
+from typing import Any, Optional
 
 import pytest
 from cluster import nowhere
@@ -81,8 +81,9 @@ class Fake:
     def _serve(self, name: str, connection: socket.socket) -> None:
         with connection, connection.makefile("rb") as stream:
             try:
-                for path, key, body in requests(stream):
-                    if not self._reply(connection, self._take(name, path, key, body)):
+                for path, headers, body in requests(stream):
+                    self.over = self.over or "ratequeue-cancel" in headers
+                    if not self._reply(connection, self._take(name, path, headers.get("idempotency-key", ""), body)):
                         return
             except OSError:
                 return
@@ -116,23 +117,23 @@ class Fake:
         return False
 
 
-def requests(stream: Any) -> Iterator[tuple[str, str, dict[str, Any]]]:
+def requests(stream: Any) -> Iterator[tuple[str, dict[str, str], dict[str, Any]]]:
     while line := stream.readline():
         path, headers = line.split()[1].decode(), {}
         while (header := stream.readline().strip()) != b"":
             name, _, value = header.partition(b":")
             headers[name.decode().lower()] = value.strip().decode()
         body = stream.read(int(headers.get("content-length", 0)))
-        yield path, headers.get("idempotency-key", ""), json.loads(body or b"{}")
+        yield path, headers, json.loads(body or b"{}")
 
 
-def answer(reply: str, ttl_ms: int) -> bytes:
+def answer(reply: str, ttl_ms: int, lease_id: str = ID) -> bytes:
     status, _, what = reply.partition(" ")
-    lease = {"id": ID, "resource": "r", "state": what}
+    lease = {"id": lease_id, "resource": "r", "state": what}
     bodies: dict[str, Any] = {
         "held": {**lease, "fencing_token": 7, "charged": {}, "expires_in_ms": ttl_ms, "waited_ms": 0, "log_index": 3},
         "waiting": {**lease, "position": 1, "load_ahead": 0, "retry_after_ms": 50, "log_index": 3},
-        "released": {"id": ID, "state": what, "refunded": {}, "debited": {}},
+        "released": {"id": lease_id, "state": what, "refunded": {}, "debited": {}},
     }
     problem = {"type": f"/problems/{what}", "title": what, "status": int(status), "code": what, "detail": "as scripted"}
     if what in ("html", "empty"):
@@ -158,17 +159,8 @@ def options(row: dict[str, Any]) -> dict[str, Any]:
 
 def play_sync(row: dict[str, Any], fake: Fake) -> dict[str, Any]:
     with ratequeue.Client(fake.urls, retry_timeout=RETRY_TIMEOUT) as client:
-        in_background = client._runners.current().in_background
-
-        def after_the_call(make: Callable[[], Any]) -> Any:
-            # What is given up is given up beside the caller, who may see the end of its call later than the nodes are asked.
-            fake.over = True
-            return in_background(make)
-
-        client._runners.current().in_background = after_the_call  # type: ignore[method-assign]
         try:
             with client.acquire("r", **options(row)) as lease:
-                client._runners.current().in_background = in_background  # type: ignore[method-assign]
                 time.sleep(row.get("hold_ms", 0) / 1000)
                 seen = {"outcome": "lost" if lease.lost.is_set() else "held"}
             if row.get("again"):

@@ -10,7 +10,7 @@ from urllib.parse import unquote
 
 import pytest
 from gateway import gateway, problem
-from test_flows import NO_QUORUM, Played, answer
+from test_flows import NO_QUORUM, Played, answer, throttle
 from test_wrap import ONE_CALL, SDKS, chat, close, done
 from test_wrap_pool import BROKEN, requests, short_backoff  # noqa: F401
 
@@ -20,7 +20,6 @@ from ratequeue._core import placements, wire
 from ratequeue._core.admin import stats as stats_request
 from ratequeue._core.flows import acquiring
 from ratequeue._core.flows.grants import Attempt
-from ratequeue._core.wire import NoResponse
 
 CASES = json.loads((Path(__file__).parents[2] / "conformance/pools.json").read_text())
 MEMBERS = {"a1": "local", "a2": "local", "b1": "global", "b2": "global", "budget": "local", "billed": "local"}
@@ -312,23 +311,19 @@ def open_pool(played, timeout=None):
     return played.run(acquiring.acquire(played.core, request, Attempt(), None))
 
 
-def test_an_overloaded_node_gets_one_acquire_for_each_call():
-    keys = set()
+@pytest.mark.parametrize("timeout", [0, 4])
+def test_a_node_that_sheds_takes_no_placement_down_and_the_timeout_holds(timeout):
+    played = split_core(lambda send: throttle(send, 1000), on_unavailable="allow")
+    with pytest.raises(ratequeue.WaitTimeout if timeout else ratequeue.Rejected):
+        open_pool(played, timeout)
+    assert timeout - 0.25 <= played.now - 1000 <= timeout + 1
+    assert all(map(played.core.placements.is_up, ("eu", "us", "ap")))
 
-    def hang(send):
-        keys.add(send.request.headers["idempotency-key"])
-        return NoResponse(send.url, "timed out", unsent=False, timed_out=True)
 
-    played = split_core(hang, retry_timeout=1)
-    for _ in range(3):
-        with pytest.raises(ratequeue.Unavailable):
-            open_pool(played, timeout=0)
-    keys.clear()
-    for _ in range(10):
-        with pytest.raises(ratequeue.Unavailable) as raised:
-            open_pool(played, timeout=0)
-        assert not raised.value.no_effect
-    assert len(keys) == 10
+def test_a_call_that_does_not_wait_fails_open_once_all_placements_are_down():
+    played = split_core(lambda send: answer(send, NO_QUORUM), on_unavailable="allow")
+    assert open_pool(played, timeout=0).degraded
+    assert 5 < played.now - 1000 < 7
 
 
 @pytest.mark.parametrize("outage", [2, 10, 17])

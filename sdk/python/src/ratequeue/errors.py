@@ -64,7 +64,10 @@ class _Blocked(RateQueueError):
 
 
 class Rejected(_Blocked):
-    """An acquire cannot be granted now, and does not wait because of ``timeout=0``, a ``budget`` or ``queue.fail_fast``."""
+    """An acquire cannot be granted now, and does not wait because of ``timeout=0``, a ``budget`` or ``queue.fail_fast``.
+
+    An overloaded cluster also rejects an acquire that does not wait.
+    """
 
 
 class Paused(Rejected):
@@ -72,7 +75,7 @@ class Paused(Rejected):
 
 
 class WaitTimeout(_Blocked, TimeoutError):
-    """The lease was not granted in time, and the queue position is gone. Also a ``TimeoutError``."""
+    """The lease was not granted in time, because of a limit or an overloaded cluster. Also a ``TimeoutError``."""
 
 
 class QueueFull(_Blocked):

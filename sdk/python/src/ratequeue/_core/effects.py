@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, Callable, TypeVar, Union
+from typing import Any, Callable, Optional, TypeVar, Union
 
+from .outage import Call
 from .polls import Waiter
 from .wire import NoResponse, Request, Response
 
@@ -21,6 +22,16 @@ class Send:
     url: str
     request: Request
     timeout: float
+    call: Optional[Call] = None
+    """Set for the attempts of an acquire, which state their deadline."""
+
+    def cutoff(self) -> float:
+        """Returns the seconds, from now, after which the attempt times out if its call has met an overload by then."""
+        return self.timeout if self.call is None else min(self.timeout, self.call.cutoff())
+
+    def deadline_ms(self) -> int:
+        """Returns the value of the deadline header, for a request that is written now."""
+        return int(1000 * (self.timeout if self.request.hold else self.cutoff()))
 
 
 @dataclass(frozen=True)

@@ -7,12 +7,11 @@ from collections.abc import Collection, Sequence
 from typing import Optional
 
 from .lru import LruMap
-from .overload import SILENT_AFTER, Overload
 
 SUSPECT_FOR = 2.0
 """Seconds between the probes of a suspect node that responses name as the leader."""
-CHECK_INTERVAL = 2.0
-"""The shortest time between two checks of all nodes, in seconds."""
+SILENT_AFTER = 1.0
+"""Seconds without a response after which a timeout may mean that the node hangs, or that its connections are dead."""
 FAIL_BACK_AFTER = 20.0
 """Seconds between the probes of the first URLs after a failover. Those may be in a nearer region."""
 SUBJECTS_MAX = 1024
@@ -42,10 +41,11 @@ class Nodes:
         self._failed_at: dict[str, float] = {}
         self._reached_at: dict[str, float] = {}
         self._responded_at: dict[str, float] = {}
-        """Unlike ``_reached_at``, this leaves out health checks, which a node that hangs may still pass."""
+        """Unlike ``_reached_at``, this leaves out every 5xx and the errors of a gateway, so it shows that the node works."""
         self._unreachable_at: dict[str, float] = {}
-        self._check_at = float("-inf")
-        self.overload = Overload(self.urls)
+        self._checked_at = float("-inf")
+        self.shed_at = float("-inf")
+        """The time of the last ``too-many-requests``."""
         self.probing: dict[tuple[str, str], tuple[float]] = {}
         """The deadlines of the probes in flight, by URL and path. Each tuple also identifies its probe."""
         self.connect_times: dict[str, float] = {}
@@ -83,28 +83,26 @@ class Nodes:
                 self._suspect_until[url] = now + SUSPECT_FOR
             return url
 
-    def responded(self, url: str, sent: float, now: float) -> None:
+    def responded(self, url: str, sent: float, now: float, works: bool = True) -> None:
         """Records a response. Only a request that was sent after the node's last failure shows a recovery."""
-        self.reachable(url, now)
-        self._responded_at[url] = now
+        self.reachable(url, now, works)
         if url in self._suspect_until and sent >= self._failed_at[url]:
             self._suspect_until.pop(url, None)
 
-    def is_slow(self, url: str, now: float) -> bool:
-        """Returns True if a node is overloaded and still responds, so its timeouts are no sign of dead connections."""
-        return self.overload.applies(url, now) and now < self._responded_at.get(url, float("-inf")) + SILENT_AFTER
+    def responded_at(self, url: str) -> float:
+        """Returns when a response last showed that a node works."""
+        return self._responded_at.get(url, float("-inf"))
 
-    def deserves_patience(self, url: str, now: float) -> bool:
-        """Returns True if a node is overloaded, and an attempt need not leave time for another."""
-        if not self.overload.is_mostly_late(url, now):
-            return False
-        return self.overload.applies(url, now) if len(self.urls) == 1 else self.is_slow(url, now)
+    def is_silent(self, url: str, now: float) -> bool:
+        return now >= self.responded_at(url) + SILENT_AFTER
 
     def connected(self, url: str, seconds: float) -> None:
         self.connect_times[url] = seconds
 
-    def reachable(self, url: str, now: float) -> None:
+    def reachable(self, url: str, now: float, works: bool) -> None:
         self._reached_at[url] = now
+        if works:
+            self._responded_at[url] = now
         self._unreachable_at.pop(url, None)
 
     def unreachable(self, url: str, sent: float, now: float) -> None:
@@ -117,12 +115,12 @@ class Nodes:
         """Returns the time of the oldest failed health check if all nodes are unreachable, and otherwise minus infinity."""
         return min(self._unreachable_at.get(url, float("-inf")) for url in self.urls)
 
-    def claim_check(self, now: float) -> bool:
+    def claim_check(self, now: float, interval: float) -> bool:
         """Returns True to one caller when all nodes may be checked again."""
         with self._lock:
-            if now < self._check_at:
+            if now < self._checked_at + interval:
                 return False
-            self._check_at = now + CHECK_INTERVAL
+            self._checked_at = now
             return True
 
     def granted(self, resource: str, group: str, url: str, leader: Optional[str], now: float) -> None:

@@ -2,8 +2,8 @@
 
 The rules are shared with the other clients and listed in ``sdk/conformance``. A request keeps its idempotency key. After a
 transport failure, any 5xx or ``too-many-requests``, it goes to the next node, with exponential backoff and jitter. Once one
-attempt may have taken effect, the whole request may have. At an overloaded node (see :mod:`.overload`), an attempt may get
-all of the time that is left.
+attempt may have taken effect, the whole request may have. An acquire outlasts its budget while a node shows that it works (see
+:mod:`.outage`).
 
 An attempt costs the budget at most its timeout, and a backoff at most its delay. Any more time was spent in this process,
 waiting for a connection or behind a busy event loop, and says nothing about the cluster.
@@ -11,14 +11,16 @@ waiting for a connection or behind a busy event loop, and says nothing about the
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Generator
 from typing import Callable, NamedTuple, Optional
 
-from ..errors import RateQueueError, Unavailable, _Blocked
+from ..errors import RateQueueError, Rejected, Unavailable, WaitTimeout
 from . import probes, responses
 from .effects import Flow, Reply, Send, Sleep
 from .nodes import Nodes
+from .outage import OUTAGE_AFTER, RESPONSE_TIME_MIN, Call, Window
 from .wire import NoResponse, Request, Response
 
 BACKOFF_MIN = 0.02
@@ -26,8 +28,10 @@ BACKOFF_MAX = 1.0
 ATTEMPT_TIMEOUT = 4.0
 """Seconds that one attempt may take, in addition to its long poll."""
 ATTEMPT_TIMEOUT_MIN = 0.05
-RESPONSE_TIME_MIN = 0.2
-"""Shortest timeout of an attempt, unless less time is left. Such a short timeout says nothing about the node."""
+SHED_JITTER = 0.5
+"""The most that is added at random to the delay that an overloaded node asks for, as a fraction of up to 1 s of it."""
+TIMEOUTS_FOR = 30.0
+"""Seconds after which an acquire gives up if its attempts keep timing out at a node that works."""
 HUNG_AFTER = 0.5
 """Seconds beyond its long poll after which a cancelled attempt marks its node as unresponsive."""
 DELAY_MIN = 0.1
@@ -60,7 +64,6 @@ class FirstAttempt(NamedTuple):
 def note_cancelled(nodes: Nodes, send: Send, sent: float, now: float) -> None:
     if now - sent >= send.request.hold + HUNG_AFTER:
         nodes.unresponsive(send.url, now)
-        nodes.overload.record_late(send.url, now)
 
 
 def backoff(jitter: Callable[[float, float], float] = random.uniform) -> Generator[float, None, None]:
@@ -81,66 +84,64 @@ def send(
     request: Request,
     budget: float,
     clock: Callable[[], float],
-    until: float = float("inf"),
+    until: float = math.inf,
     attempts: int = 2,
     began: Optional[float] = None,
     first: Optional[FirstAttempt] = None,
-    has_fallback: bool = False,
+    call: Optional[Call] = None,
 ) -> Flow[Response]:
     """Sends a request to one node after another, until one completes it.
 
     ``budget`` is in seconds and excludes the long poll. ``until`` is an absolute deadline, and ``began`` the time at which
-    the caller computed it. Raises the error in the response, :class:`PollInterrupted`, or :class:`Unavailable` when time runs
-    out. ``first`` takes the place of the first attempt. With ``has_fallback``, a failed attempt starts a check of all nodes.
+    the caller computed it. Raises :class:`Unavailable` when the time is up. An acquire, which has a ``call``, raises that only
+    in an outage, and is otherwise rejected.
     """
     began = due = clock() if began is None else began
-    deadline = min(began + request.hold + budget, until)
-    left = budget
+    window, left = Window(nodes, budget, began + request.hold), budget
+    if call is None:
+        until = min(until, window.ends)
+    gives_up_at = began + request.hold + TIMEOUTS_FOR
     delays = backoff()
     untried = set(nodes.urls)
 
     # The last error from a node, which explains more than the silence of another one.
     reported: Optional[RateQueueError] = None
-    # The result of the last attempt that had enough time for a response.
-    last: Optional[RateQueueError] = None
+    # The result of the last attempt that had enough time for a response, and the last ``too-many-requests``.
+    last: Optional[Unavailable] = None
+    shed: Optional[Unavailable] = None
     no_effect, connected = True, False
-    delay_left = DELAY_MAX
 
     def allow_for_delay(expected: float) -> float:
         """Extends the deadlines if the present is later than expected, and returns the present."""
-        nonlocal deadline, until, delay_left
+        nonlocal until, gives_up_at
         now = clock()
-        if (late := min(now - expected, delay_left)) > DELAY_MIN:
-            deadline, until, delay_left = deadline + late, until + late, delay_left - late
+        if (late := now - expected) > DELAY_MIN:
+            allowed = min(late, max(DELAY_MAX - window.lost, 0.0))
+            until, gives_up_at = until + allowed, gives_up_at + allowed
+            window.exclude(late)
         return now
 
     while True:
-        is_patient = False
         if first is not None:
             (attempt, sent, reply, _), first = first, None
         else:
             sent = allow_for_delay(due)
-            url = nodes.first(request.subject)
-            # Extends and long polls keep their shares, because a lease or a queue position depends on them.
-            is_patient = attempts == 2 and not request.hold and nodes.deserves_patience(url, sent)
-            timeout = min(attempt_timeout(left, request.hold, 1 if is_patient else attempts), until - sent)
-            attempt = Send(url, request, max(timeout, ATTEMPT_TIMEOUT_MIN))
+            timeout = min(attempt_timeout(left, request.hold, attempts), until - sent)
+            attempt = Send(nodes.first(request.subject), request, max(timeout, ATTEMPT_TIMEOUT_MIN), call)
             try:
                 reply = yield attempt
             except GeneratorExit:
                 note_cancelled(nodes, attempt, sent, clock())
                 raise
-        url, timeout = attempt.url, attempt.timeout
+        url, timed_out = attempt.url, isinstance(reply, NoResponse) and reply.timed_out
+        too_short = timed_out and attempt.timeout <= request.hold + RESPONSE_TIME_MIN
         untried.discard(url)
 
         if isinstance(reply, Response):
-            if is_patient and clock() - reply.sent > timeout / 2:
-                nodes.overload.record_late(url, clock())
-            elif request.is_acquire and _is_decision(reply):
-                nodes.overload.record_timely(url)
             # A gateway's error is no sign of the node behind it.
-            if reply.status < 500 or not responses.from_gateway(responses.error(reply)):
-                nodes.responded(url, sent, clock())
+            is_from_node = reply.status < 300 or responses.is_problem(reply)
+            if is_from_node or reply.status < 500:
+                nodes.responded(url, sent, clock(), works=is_from_node and reply.status < 500)
             if sent >= nodes.failed_back_at:
                 yield from probes.follow_hint(nodes, request.subject, reply.leader, clock)
             if reply.status < 300:
@@ -151,61 +152,83 @@ def send(
                 raise failure
             if request.hold and responses.from_gateway(failure):
                 raise PollInterrupted(url, clock() - sent)
+            if failure.code == responses.OVERLOADED:
+                nodes.shed_at, shed = clock(), failure
             connected = True
             nodes.move_on(request.subject, url, untried)
             nodes.schedule_probe(clock())
         else:
             assert isinstance(reply, NoResponse)
-            if reply.timed_out and not reply.unsent:
-                nodes.overload.record_late(url, clock())
-            if request.hold and not reply.unsent and not reply.timed_out:
+            if request.hold and not reply.unsent and not timed_out:
                 raise PollInterrupted(url, clock() - sent)
             problem = f"Cannot connect to {url}" if reply.unsent else f"No response from {url}"
             failure = Unavailable(f"{problem}: {reply.reason}", no_effect=reply.unsent)
             if reply.tls_failed:
                 reported = failure
             nodes.move_on(request.subject, url, untried)
-            nodes.unresponsive(url, clock())
+            # An attempt that ran out of time inside the client does not make a node suspect.
+            if not (timed_out and reply.unsent) or nodes.is_silent(url, clock()):
+                nodes.unresponsive(url, clock())
             if not reply.unsent:
                 connected = True
                 request = request.without_hold or request
 
-        if has_fallback and failure.code is None:
-            yield from probes.check_all(nodes, clock)
         no_effect = no_effect and failure.no_effect
-        too_short = isinstance(reply, NoResponse) and reply.timed_out and timeout <= request.hold + RESPONSE_TIME_MIN
         if last is None or not too_short:
             last = failure
+            if call is not None and timed_out:
+                window.add_timeout(url, sent, clock())
+        if call is not None and call.has_fallback and failure.code is None:
+            interval = probes.CHECK_INTERVAL_AFTER_TIMEOUT if timed_out else probes.CHECK_INTERVAL
+            yield from probes.check_all(nodes, clock, interval)
 
-        ended = allow_for_delay(sent + timeout)
-        # The budget runs from the first failure, and long polls do not count against it.
-        deadline = min(deadline, ended + left)
-        left = deadline - ended
-        requested = failure.retry_after or 0.0
-        if left - requested <= ATTEMPT_TIMEOUT_MIN:
-            raise _exhausted(nodes, request, last, reported or last, clock() - began, no_effect, connected)
+        ended = allow_for_delay(sent + attempt.timeout)
+        if window.roll(ended) and ended > gives_up_at:
+            until = ended
+        requested, is_shed = failure.retry_after or 0.0, call is not None and failure is shed
+        if is_shed:
+            window.restart(ended + requested)
+            request, gives_up_at = request.without_hold or request, ended + requested + TIMEOUTS_FOR
+        left = min(window.ends, until) - ended
+        spare = min(left - ATTEMPT_TIMEOUT_MIN, math.inf if call is None else call.time_left() - RESPONSE_TIME_MIN)
+        if spare <= requested:
+            error = _exhausted(nodes, request, last, reported or last, clock() - began, no_effect, connected)
+            # The call's timeout may end a window as long as the retry timeout early.
+            needed = min(budget, OUTAGE_AFTER) if shed is None else budget
+            if call is None or (not is_shed and window.failing_for(ended) >= needed - ATTEMPT_TIMEOUT_MIN):
+                raise error
+            raise _rejection(call, error, shed) from error
 
         # After a failure without effect an untried node is tried at once, unless the cluster is overloaded.
-        at_once = failure.no_effect and untried and failure.code != responses.OVERLOADED
-        delay = 0.0 if at_once else min(requested + next(delays), left - ATTEMPT_TIMEOUT_MIN)
-        left -= delay
-        due = ended + delay
+        at_once = failure.no_effect and untried and failure is not shed
+        jitter = random.uniform(0, SHED_JITTER * min(requested, 1.0))
+        delay = 0.0 if at_once else min(requested + max(next(delays), jitter), spare)
+        left, due = left - delay, ended + delay
+        if is_shed:
+            window.restart(due)
+            left = budget
         if delay:
             yield Sleep(delay)
 
 
-def _is_decision(reply: Response) -> bool:
-    """Returns True for a grant, a queue position or a rejection by a limit."""
-    if reply.status < 300:
-        return True
-    error = responses.error(reply)
-    return error.budget is not None or (isinstance(error, _Blocked) and error.code != responses.OVERLOADED)
+def _rejection(call: Call, error: Unavailable, shed: Optional[Unavailable]) -> RateQueueError:
+    """Builds the error for an acquire whose time is up although there is no outage."""
+    cause = shed or error.__cause__
+    rejection = (WaitTimeout if call.waits else Rejected)(
+        f"The cluster works, but did not decide the acquire in time: {cause}",
+        retry_after=BACKOFF_MAX if shed is None else shed.retry_after,
+        code=None if shed is None else shed.code,
+        status=None if shed is None else shed.status,
+        request_id=error.request_id,
+    )
+    rejection._outcome_unknown = not error.no_effect
+    return rejection
 
 
 def _exhausted(
     nodes: Nodes,
     request: Request,
-    last: RateQueueError,
+    last: Unavailable,
     reported: RateQueueError,
     took: float,
     no_effect: bool,
@@ -220,9 +243,9 @@ def _exhausted(
     error = Unavailable(
         ". ".join(part.rstrip(".") for part in parts) + ".",
         no_effect=no_effect,
-        retry_after=getattr(last, "retry_after", None),
+        retry_after=last.retry_after,
         # A code that promises no effect is omitted if an earlier attempt may have had one.
-        code=last.code if no_effect or not getattr(last, "no_effect", False) else None,
+        code=last.code if no_effect or not last.no_effect else None,
         status=last.status,
         request_id=request.headers.get("idempotency-key"),
     )

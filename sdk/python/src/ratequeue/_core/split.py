@@ -16,13 +16,11 @@ from . import wire
 from .effects import Flow, Probe, Send
 from .log import log
 from .nodes import Nodes
+from .outage import OUTAGE_AFTER, RESPONSE_TIME_MIN
 from .placements import PROBE_INTERVAL, UNKNOWN, Part, Placements, Queue, choose, is_better
 from .responses import LeaseView
-from .retry import RESPONSE_TIME_MIN
 from .wire import AcquireRequest, Request, Response
 
-STALL = 3.0
-"""Seconds of failed attempts after which a placement is down."""
 LAST_TRY_MIN = 1.0
 """Seconds that a call gives a placement which was already down, when no other is left."""
 REJECTION_FRESH_FOR = 1.0
@@ -77,7 +75,7 @@ class SplitAcquire(Generic[G]):
         while True:
             self._parts = self._placements.split(self._request.resources)
             yield from self._probe()
-            parts, seconds = self._usable(), min(budget, STALL)
+            parts, seconds = self._usable(), min(budget, OUTAGE_AFTER)
             if not parts:
                 parts, seconds = self._last_round(budget)
             if grant := (yield from self._round(parts, seconds)):
@@ -96,8 +94,7 @@ class SplitAcquire(Generic[G]):
             message = f"{self._request.name}: the placement {', '.join(own)} is unavailable."
             raise Rejected(message, code=PLACEMENT_DOWN, retry_after=PROBE_INTERVAL)
 
-        is_overloaded = self._nodes.overload.applies(self._nodes.first(self._request.subject), self._clock())
-        parts = self._parts[:1] if is_overloaded else self._parts
+        parts = self._parts
         seconds = (budget - self._stalled) / len(parts)
         if seconds <= RESPONSE_TIME_MIN:
             parts = [part for part in parts if part not in self._failures]

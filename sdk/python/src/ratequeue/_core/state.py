@@ -16,6 +16,7 @@ from .local import Local, LocalLimiter, enforced
 from .log import warn_once
 from .lru import LruMap
 from .nodes import Nodes
+from .outage import Call
 from .placements import Placements
 from .settings import Settings
 from .wire import AcquireRequest, Request, Response
@@ -48,8 +49,6 @@ class Core:
         """Batch routes that were found to be unsupported, by node URL and path."""
         self._down_until: LruMap[float] = LruMap(RESOURCES_MAX)
         self._last_down_until = float("-inf")
-        self._served: LruMap[float] = LruMap(RESOURCES_MAX)
-        """When a node last decided an acquire, by resource or pool."""
         self._limiters: LruMap[LocalLimiter] = LruMap(RESOURCES_MAX)
         self._lock = threading.Lock()
 
@@ -72,20 +71,20 @@ class Core:
         attempts: int = 2,
         began: Optional[float] = None,
         first: Optional[retry.FirstAttempt] = None,
-        has_fallback: bool = False,
+        call: Optional[Call] = None,
     ) -> Flow[Response]:
         """Sends a request with retries, and once more if it was denied and the API key file has changed."""
         budget = self.settings.retry_timeout if budget is None else budget
         key = self.settings.api_key.value if first is None else first.api_key
         try:
             response = yield from retry.send(
-                self.nodes, request, budget, self.clock, until, attempts, began, first, has_fallback
+                self.nodes, request, budget, self.clock, until, attempts, began, first, call
             )
         except RateQueueError as denied:
             if denied.status not in (401, 403) or not self.settings.api_key.replaced(key):
                 raise
             try:
-                response = yield from retry.send(self.nodes, request, budget, self.clock, until, attempts)
+                response = yield from retry.send(self.nodes, request, budget, self.clock, until, attempts, call=call)
             except RateQueueError as error:
                 if denied._outcome_unknown:
                     error._outcome_unknown = True
@@ -104,17 +103,13 @@ class Core:
             self._learned.store(resource, found)
         return found
 
-    def record_served(self, request: AcquireRequest) -> None:
-        with self._lock:
-            self._served.store(request.name, self.clock())
-
-    def served_at(self, request: AcquireRequest) -> float:
-        """Returns when a node last decided an acquire of the same resource or pool."""
-        with self._lock:
-            return self._served.get(request.name, float("-inf"))
-
-    def is_overloaded(self, request: AcquireRequest) -> bool:
-        return self.nodes.overload.applies(self.nodes.first(request.subject), self.clock())
+    def wait_max(self, resource: str, request: AcquireRequest, unknown: float) -> float:
+        """Returns the seconds for which a resource, as last known, lets a request wait."""
+        view = self.known.get(resource) or {}
+        wait_ms_max = (view.get("queue") or {}).get("max_wait_ms")
+        if request.has_timeout and view.get("uncapped_waits"):
+            return float("inf")
+        return unknown if wait_ms_max is None else float(wait_ms_max / 1000)
 
     def down_until(self, resource: str) -> float:
         """Returns the time until which ``on_unavailable`` applies at once to a resource whose acquire has failed."""

@@ -45,6 +45,8 @@ DEFAULT_LANE = "default"
 DURATION_MS_MAX = 31 * 24 * 3600 * 1000
 ACQUIRE_BATCH = "/v1/acquire:batch"
 RELEASE_BATCH = "/v1/release:batch"
+DEADLINE_HEADER = "ratequeue-deadline-ms"
+CANCEL_HEADER = "ratequeue-cancel"
 BATCH_ITEMS_MAX = 256
 BATCH_BYTES_MAX = 60_000
 """Size of the items in a batch. The server accepts a body of 64 KiB."""
@@ -88,10 +90,10 @@ class Request:
     """The routing key, such as that of :func:`resource_subject` or :func:`lease_subject`."""
     item: Optional[BatchItem] = None
     """The batch form, if the request can be batched."""
-    fails_fast: bool = False
-    """The request fails unsent if it has waited a whole timeout for a connection to an overloaded node."""
-    is_acquire: bool = False
-    """The request is a caller's acquire, and not its cleanup."""
+
+    @property
+    def is_cleanup(self) -> bool:
+        return CANCEL_HEADER in self.headers
 
 
 @dataclass
@@ -188,7 +190,7 @@ class AcquireRequest:
         """The acquire as an item of a batch."""
         return self._item()
 
-    def http(self, hold_ms: int, has_fallback: bool = False) -> Request:
+    def http(self, hold_ms: int) -> Request:
         first, is_pool = self.resources[0], len(self.resources) > 1
         pool = {"any_of": self.resources} if is_pool else {}
         return Request(
@@ -197,17 +199,20 @@ class AcquireRequest:
             _encode({**pool, **self.fields, "hold_ms": hold_ms}).encode(),
             {"idempotency-key": self.key},
             hold_ms / 1000,
-            self.http(0, has_fallback) if hold_ms else None,
+            self.http(0) if hold_ms else None,
             resource_subject(first),
             None if hold_ms else BatchItem(ACQUIRE_BATCH, self._item),
-            # With a fallback, such a failure could start an outage.
-            fails_fast=self.wait <= 0 and not has_fallback,
-            is_acquire=True,
         )
 
+    @property
+    def cancel_header(self) -> dict[str, str]:
+        """Turns a repetition of the acquire into its cleanup."""
+        return {CANCEL_HEADER: "shared" if self.has_given_key else "unused"}
+
     def cleanup(self) -> Request:
-        """Returns the request that finds the lease of an abandoned acquire."""
-        return replace(self.http(0), fails_fast=False, is_acquire=False)
+        """Returns the request that ends any lease of an abandoned acquire."""
+        request = self.http(0)
+        return replace(request, headers={**request.headers, **self.cancel_header})
 
     def _item(self) -> str:
         names = self.resources

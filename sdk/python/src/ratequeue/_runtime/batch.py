@@ -15,7 +15,7 @@ import math
 import time
 from collections import deque
 from collections.abc import Awaitable
-from typing import Callable, Optional
+from typing import Any, Callable, Optional
 
 from .._core import responses, wire
 from .._core.backlog import DISABLED_FOR
@@ -23,6 +23,7 @@ from .._core.effects import Reply, Send
 from .._core.log import log
 from .._core.wire import NoResponse, Response
 from . import transport
+from .runner import is_overdue
 
 IN_FLIGHT_MAX = 4 * wire.BATCH_ITEMS_MAX
 """Items of one queue whose batches have no response yet."""
@@ -69,6 +70,8 @@ class Batcher:
         if earlier is not None:
             # The acquire was cancelled and is being abandoned. If this overtook the batch, it would find no lease.
             await asyncio.wait({earlier}, timeout=send.timeout)
+        if send.request.is_cleanup:
+            return await self._exchange(send)
 
         key = (send.url, item.path, send.request.subject, math.frexp(send.timeout)[1])
         if self._lone_in_a_row >= LONE_MIN and key not in self._singles and key not in self._queues:
@@ -81,6 +84,8 @@ class Batcher:
         queue = self._queues.get(key) or self._queues.setdefault(key, _Queue())
         result: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
         queue.pending.append((send, result))
+        if queue.in_flight + len(queue.pending) > IN_FLIGHT_MAX:
+            when_overdue(send, result, functools.partial(self._drop, send, result))
         if not queue.will_flush:
             # The first request of an iteration flushes the queue itself, so a lone one is delayed by only one iteration.
             queue.will_flush = True
@@ -93,6 +98,10 @@ class Batcher:
                 queue.will_flush = False
                 self._flush(key, queue)
         return await result or await self._exchange(send)
+
+    def _drop(self, send: Send, result: asyncio.Future[Reply]) -> None:
+        if not result.done() and (send.url, _text(send)) not in self._in_flight:
+            result.set_result(transport.all_busy(send))
 
     def _is_disabled(self, url: str, path: str) -> bool:
         return bool(self._disabled_until) and time.monotonic() < self._disabled_until.get((url, path), -math.inf)
@@ -138,12 +147,20 @@ class Batcher:
     async def _send_batch(self, key: BatchKey, sends: list[Send]) -> Optional[list[Reply]]:
         url, path, subject, _ = key
         request = wire.batch(path, subject, [_text(send) for send in sends])
-        reply = await self._exchange(Send(url, request, min(send.timeout for send in sends)))
+        call = min((send.call for send in sends if send.call is not None), key=lambda call: call.ends, default=None)
+        reply = await self._exchange(Send(url, request, min(send.timeout for send in sends), call))
         replies = split(reply, len(sends))
         if replies is None and isinstance(reply, Response) and _route_is_missing(reply):
             log.debug("%s does not support %s (status %d); sending single requests", url, path, reply.status)
             self._disabled_until[url, path] = time.monotonic() + DISABLED_FOR
         return replies
+
+
+def when_overdue(send: Send, waiting: asyncio.Future[Any], drop: Callable[[], object]) -> None:
+    """Calls ``drop`` if an acquire becomes overdue while it waits inside the client."""
+    if (call := send.call) is not None:
+        timer = waiting.get_loop().call_later(call.overdue_in(), lambda: call.has_met_overload and drop())
+        waiting.add_done_callback(lambda _: timer.cancel())
 
 
 def _text(send: Send) -> str:
@@ -157,6 +174,8 @@ def _take_chunk(pending: deque[Pending]) -> list[Pending]:
     size = 0
     while pending and len(chunk) < wire.BATCH_ITEMS_MAX:
         send, result = pending[0]
+        if not result.done() and is_overdue(send):
+            result.set_result(transport.all_busy(send))
         if not result.done():
             size += len(_text(send)) + 1
             if chunk and size > wire.BATCH_BYTES_MAX:

@@ -15,7 +15,7 @@ import httpx
 
 from .._core.effects import Send
 from .._core.settings import Settings
-from .._core.wire import Response
+from .._core.wire import DEADLINE_HEADER, Response
 from ..errors import ConfigurationError
 
 HEAD_BYTES_MAX = 100 << 10
@@ -68,6 +68,8 @@ class Endpoint:
             if not (value.isascii() and value.isprintable()):
                 raise ConfigurationError(f"cannot send a request to {send.url}: invalid {name} header {value!r}")
             lines += f"{name}: {value}\r\n"
+        if send.call is not None:
+            lines += f"{DEADLINE_HEADER}: {send.deadline_ms()}\r\n"
 
         path, body = request.path, request.body or b""
         if _UNSAFE_IN_PATH.search(path):

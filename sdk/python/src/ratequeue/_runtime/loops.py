@@ -22,15 +22,15 @@ from .._core.state import Core
 from .._core.wire import Response
 from ..errors import ConfigurationError
 from . import transport
-from .batch import Batcher
+from .batch import Batcher, when_overdue
 from .http1 import Endpoint
 from .pool import ConnectionPool
 from .proxied import AsyncProxiedConnection
 from .resolver import Resolver
-from .runner import Runner, Timer, clean_up_in_worker
+from .runner import Runner, Timer, clean_up_in_worker, is_acquire, is_overdue
 from .shared import after_fork
 from .streams import Countdown, StreamConnection
-from .threads import ThreadRunner, start_probe
+from .threads import ThreadRunner, run_apart, start_probe
 from .timers import in_thread
 
 T = TypeVar("T")
@@ -47,7 +47,8 @@ class AsyncioRunner(Runner):
         resolvers = {url: Resolver(endpoint.host, endpoint.port) for url, endpoint in self._endpoints.items()}
         make = functools.partial(_connection, core.settings, self._endpoints, resolvers)
         self._connections = ConnectionPool(make, core.clock, self._connections_max)
-        self._permits = {url: _Permits(self._connections_max) for url in core.settings.urls}
+        count = self._connections_max // 2
+        self._permits = {(url, acquires): _Permits(count) for url in core.settings.urls for acquires in (True, False)}
         self._tasks: set[asyncio.Task[Any]] = set()
         self.send = Batcher(self._send, core.batch_disabled_until).send
         self._cancelled: list[MakeFlow] = []
@@ -167,13 +168,9 @@ class AsyncioRunner(Runner):
         self.start_deferred()
 
     def start_thread(self, make: MakeFlow) -> None:
-        def run() -> None:
-            with contextlib.closing(ThreadRunner(self.core)) as blocking:
-                blocking.run_logged(make)
-
         clean_up_in_worker(os.getpid())
         with contextlib.suppress(RuntimeError):
-            self._in_thread(run)
+            self._in_thread(functools.partial(run_apart, self.core, make))
 
     async def _run_to_completion(self, make: MakeFlow) -> None:
         try:
@@ -234,16 +231,11 @@ class AsyncioRunner(Runner):
     async def _send(self, send: Send) -> Reply:
         if send.request.hold:
             return await self._exchange(send)
-        permits = self._permits[send.url]
-        if not permits.take():
-            since = self.core.clock()
-            if not await permits.wait(send.timeout, lambda: self._responses[send.url]):
-                return transport.all_busy(send)
-            if self._is_stale(send, since):
-                permits.put()
-                return transport.all_busy(send)
+        permits = self._permits[send.url, is_acquire(send)]
+        if not permits.take() and not await permits.wait(send, lambda: self._responses[send.url]):
+            return transport.all_busy(send)
         try:
-            return await self._exchange(send)
+            return transport.all_busy(send) if is_overdue(send) else await self._exchange(send)
         finally:
             permits.put()
 
@@ -255,7 +247,7 @@ class AsyncioRunner(Runner):
             if isinstance(reply, Response):
                 self._responses[send.url] += 1
                 to_close = self._connections.put(send.url, connection)
-            elif self._suspects_connections(send):
+            elif self._suspects_connections(send, reply):
                 to_close += self._connections.discard(send.url)
             return reply
         finally:
@@ -289,8 +281,8 @@ class _Permits:
         self._free -= 1
         return True
 
-    async def wait(self, timeout: float, progress: Callable[[], int]) -> bool:
-        """Waits for a permit. Returns False if ``progress`` has not changed for a whole ``timeout``."""
+    async def wait(self, send: Send, progress: Callable[[], int]) -> bool:
+        """Waits for a permit. Returns False if the request is overdue, or ``progress`` is unchanged for a whole timeout."""
         granted: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._waiters.append(granted)
         countdown: Countdown
@@ -300,9 +292,10 @@ class _Permits:
             if progress() == before:
                 _resolve(granted, False)
             else:
-                countdown = Countdown(timeout, 0.0, functools.partial(check, progress()))
+                countdown = Countdown(send.timeout, 0.0, functools.partial(check, progress()))
 
-        countdown = Countdown(timeout, 0.0, functools.partial(check, progress()))
+        countdown = Countdown(send.timeout, 0.0, functools.partial(check, progress()))
+        when_overdue(send, granted, functools.partial(_resolve, granted, False))
         try:
             return await granted
         except asyncio.CancelledError:
@@ -387,7 +380,7 @@ class AsyncRunners:
         return weakref.ref(runner)
 
     async def aclose(self) -> None:
-        self._core.deferred.close(CLEANUP_TIMEOUT)
+        self._core.deferred.close()
         with self._lock:
             reference = self._runners.pop(_running_loop(), None)
         if reference is not None and (runner := reference()) is not None:

@@ -12,7 +12,7 @@ import httpx
 
 from .._core.effects import Send
 from .._core.settings import Settings
-from .._core.wire import NoResponse, Response
+from .._core.wire import DEADLINE_HEADER, NoResponse, Response
 from ..errors import ConfigurationError
 from . import transport
 from .pool import IDLE_FOR
@@ -74,12 +74,15 @@ def _options(settings: Settings) -> dict[str, Any]:
 
 
 def _request(send: Send, settings: Settings) -> httpx.Request:
-    timeout = httpx.Timeout(send.timeout, connect=min(transport.CONNECT_TIMEOUT, send.timeout), pool=None)
+    # The timeout of httpx cannot be cut later, so only an overload that is already known shortens it.
+    seconds = send.cutoff() if send.call is not None and send.call.has_met_overload else send.timeout
+    timeout = httpx.Timeout(seconds, connect=min(transport.CONNECT_TIMEOUT, seconds), pool=None)
+    deadline = {} if send.call is None else {DEADLINE_HEADER: str(send.deadline_ms())}
     return httpx.Request(
         send.request.method,
         send.url + send.request.path,
         content=send.request.body,
-        headers={**settings.headers, **send.request.headers},
+        headers={**settings.headers, **send.request.headers, **deadline},
         extensions={"timeout": timeout.as_dict()},
     )
 

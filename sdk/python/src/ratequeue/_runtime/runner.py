@@ -23,6 +23,7 @@ from .._core.flows import abandoning
 from .._core.flows.releasing import CLEANUP_TIMEOUT, RELEASE_FOR, Release
 from .._core.outbox import OUTBOX
 from .._core.state import Core
+from .._core.wire import NoResponse
 from .http1 import Endpoint
 from .releases import BackgroundReleases
 from .timers import new_thread
@@ -112,16 +113,10 @@ class Runner:
         self.cleanups.clear()
         _runners.discard(self)
 
-    def _is_stale(self, send: Send, since: float) -> bool:
-        """Returns True if a request that has waited for a connection must fail, so that no backlog outlasts a surge."""
-        now = self.core.clock()
-        return (
-            send.request.fails_fast and now - since > send.timeout and self.core.nodes.overload.applies(send.url, now)
-        )
-
-    def _suspects_connections(self, send: Send) -> bool:
+    def _suspects_connections(self, send: Send, reply: NoResponse) -> bool:
         """Returns True if the idle connections are probably dead too after a failure. Each would cost an attempt."""
-        return not (send.request.hold or self.core.nodes.is_slow(send.url, self.core.clock()))
+        is_slow = reply.timed_out and not self.core.nodes.is_silent(send.url, self.core.clock())
+        return not (send.request.hold or is_slow)
 
     def _next_cleanup(self) -> Optional[MakeFlow]:
         try:
@@ -153,6 +148,15 @@ class Runner:
         for thread in list(self._threads):
             if thread.is_alive() and thread is not threading.current_thread():
                 thread.join(max(0.0, until - time.monotonic()))
+
+
+def is_acquire(send: Send) -> bool:
+    """Acquires have their own connections, so that thousands of them delay no shared poll, extend or release."""
+    return send.call is not None or send.request.is_cleanup
+
+
+def is_overdue(send: Send) -> bool:
+    return send.call is not None and send.call.is_overdue()
 
 
 def _sweep(reference: weakref.ref[Runner]) -> None:
@@ -189,7 +193,6 @@ def clean_up_all(seconds: float = CLEANUP_TIMEOUT) -> None:
     # A runner sends one release at a time. If bills are at stake, it leaves half of the time to the outbox, which sends batches.
     has_bills = any(getattr(owner, "is_billed", False) for runner in runners for owner in runner.cleanups.copy())
     for runner in runners:
-        runner.core.deferred.hurry(seconds)
         runner.start_deferred()
     for runner in runners:
         runner.run_cleanups(until - seconds / 2 if has_bills or OUTBOX.entries else until)

@@ -31,15 +31,21 @@ class SocketConnection:
                 sock = self._connect(min(transport.CONNECT_TIMEOUT, send.timeout))
             unsent = False
             self._reader.expect()
-            if sock.gettimeout() != send.timeout:
-                sock.settimeout(send.timeout)
+            if sock.gettimeout() != (cutoff := send.cutoff()):
+                sock.settimeout(cutoff)
             try:
                 sock.sendall(self._endpoint.encode(send))
             except ConnectionError:
                 # A peer that rejects a large request may respond and close before it has read all of it.
                 if not self._is_readable():
                     raise
-            self._read(sock, time.monotonic() + send.timeout)
+            try:
+                self._read(sock, time.monotonic() + cutoff)
+            except socket.timeout:
+                if cutoff == send.timeout or send.call is None or send.call.has_met_overload:
+                    raise
+                sock.settimeout(rest := send.timeout - cutoff)
+                self._read(sock, time.monotonic() + rest)
             if not self._reader.is_reusable:
                 self.close()
             return self._reader.response(send.url, sent)

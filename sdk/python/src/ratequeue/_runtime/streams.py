@@ -9,6 +9,7 @@ import time
 from typing import Any, Callable, Optional
 
 from .._core.effects import Send
+from .._core.outage import Call
 from .._core.wire import NoResponse, Response
 from . import transport
 from .http1 import Endpoint, ProtocolError, ResponseReader
@@ -93,6 +94,10 @@ class _Stream(asyncio.BufferedProtocol):
     def time_out(self) -> None:
         self._finish(TimeoutError())
 
+    def time_out_in_overload(self, call: Call) -> None:
+        if call.has_met_overload and self._result is not None:
+            self.time_out()
+
     def get_buffer(self, sizehint: int) -> memoryview:
         return self._buffer
 
@@ -150,9 +155,14 @@ class StreamConnection:
             if hold or countdown is None or not countdown.restart(send.timeout):
                 countdown = Countdown(send.timeout, hold, stream.time_out)
                 stream.countdown = None if hold else countdown
+            cut = None
+            if (call := send.call) is not None and (cutoff := send.cutoff()) < send.timeout:
+                cut = result.get_loop().call_later(cutoff, stream.time_out_in_overload, call)
             try:
                 failure = await result
             finally:
+                if cut is not None:
+                    cut.cancel()
                 (countdown.cancel if hold else countdown.pause)()
             if failure is not None:
                 return transport.failure(send, failure, unsent=False, timed_out=isinstance(failure, TimeoutError))

@@ -17,12 +17,12 @@ from .._core.flows.releasing import CLEANUP_TIMEOUT
 from .._core.log import log
 from .._core.settings import OnWait, Settings
 from .._core.state import Core
-from .._core.wire import ACQUIRE_BATCH, Response
+from .._core.wire import Response
 from . import transport
 from .http1 import Endpoint
 from .pool import ConnectionPool
 from .proxied import ProxiedConnection
-from .runner import Runner, Timer, clean_up_in_worker
+from .runner import Runner, Timer, clean_up_in_worker, is_acquire, is_overdue
 from .shared import after_fork
 from .sockets import SocketConnection
 from .timers import Timers, in_thread
@@ -55,7 +55,6 @@ class ThreadRunner(Runner):
         self._connections = ConnectionPool(make, core.clock, self._connections_max)
         count = min(self._connections_max // 2, self.requests_max)
         self._lines = {(url, acquires): _Line(count) for url in core.settings.urls for acquires in (True, False)}
-        """Acquires have their own line, so that thousands of them delay no shared poll, extend or release."""
         self._responded_at = dict.fromkeys(core.settings.urls, core.clock())
         self._timers = Timers()
         self._idle: list[queue.SimpleQueue[Optional[MakeFlow]]] = []
@@ -90,7 +89,7 @@ class ThreadRunner(Runner):
     def start_thread(self, make: MakeFlow) -> None:
         clean_up_in_worker(os.getpid())
         with contextlib.suppress(RuntimeError):
-            self.in_background(make)
+            self._in_thread(functools.partial(run_apart, self.core, make))
 
     def start_sender(self, make: MakeFlow) -> None:
         if not self._hand_over(make):
@@ -220,9 +219,8 @@ class ThreadRunner(Runner):
         """Sends a request once a connection is available. Long polls are already bounded by their slots."""
         if send.request.hold:
             return self._exchange(send)
-        item = send.request.item
-        line = self._lines[send.url, item is not None and item.path == ACQUIRE_BATCH]
-        if not self._take_permit(line, send):
+        line = self._lines[send.url, is_acquire(send)]
+        if is_overdue(send) or not self._take_permit(line, send):
             return transport.all_busy(send)
         try:
             return self._exchange(send)
@@ -230,9 +228,9 @@ class ThreadRunner(Runner):
             line.permits.put(None)
 
     def _take_permit(self, line: _Line, send: Send) -> bool:
-        """Waits for a connection. Returns False if the node has not responded to any request for a whole timeout.
+        """Waits for a connection. Returns False if the request is overdue, or the node was silent for a whole timeout.
 
-        Only the first ``requests_max`` threads in line wake up to check that. The others sleep until their turn, which comes
+        Only the first ``requests_max`` threads in line wake up to check the node. The others sleep until their turn, which comes
         when the requests in flight time out at the latest.
         """
         if not line.waiting:
@@ -241,22 +239,25 @@ class ThreadRunner(Runner):
                 return True
             except queue.Empty:
                 pass
-        permits, token, since = line.permits, object(), self.core.clock()
+        permits, token = line.permits, object()
         is_asleep = len(line.waiting) >= self.requests_max
         try:
             line.waiting.add(token)
             while True:
                 responses = self._responses[send.url]
+                period = PERMIT_SLEEP_MAX if is_asleep else send.timeout
+                due_in = period if send.call is None else send.call.overdue_in()
+                seconds = due_in if 0 < due_in < period else period
                 try:
-                    permits.get(timeout=PERMIT_SLEEP_MAX if is_asleep else send.timeout)
+                    permits.get(timeout=seconds)
                     break
                 except queue.Empty:
-                    if self._responses[send.url] == responses:
+                    if is_overdue(send) or (seconds == period and self._responses[send.url] == responses):
                         return False
         finally:
             line.waiting.discard(token)
         is_silent = is_asleep and self.core.clock() - self._responded_at[send.url] > send.timeout
-        if is_silent or self._is_stale(send, since):
+        if is_silent or is_overdue(send):
             permits.put(None)
             return False
         return True
@@ -272,13 +273,19 @@ class ThreadRunner(Runner):
                     self._responses[send.url] += 1
                     self._responded_at[send.url] = self.core.clock()
                     to_close = self._connections.put(send.url, connection)
-            elif self._suspects_connections(send):
+            elif self._suspects_connections(send, reply):
                 with self._lock:
                     to_close += self._connections.discard(send.url)
             return reply
         finally:
             for old in to_close:
                 old.close()
+
+
+def run_apart(core: Core, make: MakeFlow) -> None:
+    """Runs a flow on connections of its own, so that it outlives its client and delays no other request."""
+    with contextlib.closing(ThreadRunner(core)) as blocking:
+        blocking.run_logged(make)
 
 
 def start_probe(probe: Probe, core: Core, endpoints: dict[str, Endpoint]) -> None:
@@ -344,7 +351,7 @@ class SyncRunners:
         return runner or self._runners.setdefault(threading.Lock, ThreadRunner(self._core))
 
     def close(self) -> None:
-        self._core.deferred.close(CLEANUP_TIMEOUT)
+        self._core.deferred.close()
         self.current().start_deferred()
         self.current().close()
 

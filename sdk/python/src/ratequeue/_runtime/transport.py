@@ -80,7 +80,7 @@ def failure(send: Send, error: Exception, *, unsent: bool, timed_out: bool) -> N
 
 
 def all_busy(send: Send) -> NoResponse:
-    """Returns the failure of a request that waited for its turn behind requests that got no response."""
+    """Returns the failure of a request that waited for its turn until it was overdue, or the node had fallen silent."""
     return NoResponse(send.url, "all connections to it are busy", unsent=True, timed_out=True)
 
 

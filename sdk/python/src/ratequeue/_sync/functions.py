@@ -46,7 +46,7 @@ def acquire(
     lease and becomes ``lease.resource``.
     ``load``: the size of the work, as an integer or as one integer per dimension.
     ``timeout``: seconds to wait in the queue. 0 does not wait. If the resource sets ``queue.max_wait_ms``, that is both the
-    default and the maximum. Otherwise the default is ten minutes. Unreachable nodes can add up to 5 s.
+    default and the maximum. Otherwise the default is ten minutes. Unreachable nodes can add up to 5 s, and overloaded ones 1 s.
     ``priority``: 0 (first) to 9 (last).
     ``lane``: the tenant or kind of traffic, as any text, an integer or a UUID. Lanes of the same priority share the
     resource fairly.
@@ -57,7 +57,7 @@ def acquire(
     job id: acquires with the same key share one lease, and the first to finish releases it. Put job ids in ``metadata``.
     ``on_unavailable``: the behavior when the cluster is unavailable. ``"deny"`` raises :class:`Unavailable`. ``"allow"``
     continues without a limit, and ``local(fraction)`` with a share of the last known limits, counted from zero in this process.
-    Both apply after 3 s and set ``lease.degraded``.
+    Both apply once every attempt has failed for 3 s, never because of an overload, and set ``lease.degraded``.
     ``metadata``: up to 16 pairs of strings, shown with the lease. The lane and the metadata select budgets.
     ``on_wait``: called with the queue position (from 1) and the estimated seconds left, every 1 to 5 s. With asyncio it may be
     a coroutine function.

@@ -35,15 +35,16 @@ def abandon(core: Core, request: AcquireRequest, attempt: Attempt, budget: float
 
 def abandon_in_background(core: Core, request: AcquireRequest, attempt: Attempt) -> Flow[None]:
     # abandon() would defer this cleanup too, but only after a thread or task had been started for it.
-    may_defer = attempt.outcome_unknown and attempt.lease_id is None and core.is_overloaded(request)
-    if attempt.needs_cleanup and not (may_defer and (yield from _defer(core, request, core.clock()))):
+    if attempt.needs_cleanup and (
+        attempt.lease_id is not None or not (yield from _defer(core, attempt.part or request))
+    ):
         core.abandoning.add(failed := replace(attempt))
         yield Background(functools.partial(abandon, core, request, failed, core.settings.retry_timeout))
     attempt.clear()
 
 
 def send_deferred(core: Core) -> Flow[None]:
-    return core.deferred.run(functools.partial(_abandon_all, core), core.is_overloaded)
+    return core.deferred.run(functools.partial(_abandon_all, core))
 
 
 def _while_abandoning(core: Core, attempt: Attempt, flow: Flow[None]) -> Flow[None]:
@@ -72,14 +73,13 @@ def _release_abandoned(core: Core, release: Release, attempt: Attempt, budget: f
 
 
 def _abandon_by_key(core: Core, request: AcquireRequest, attempt: Attempt, budget: float) -> Flow[None]:
-    """Abandons an acquire without a response. The same idempotency key returns the lease, if there is one."""
-    began = core.clock()
-    if not attempt.sent or (core.is_overloaded(request) and (yield from _defer(core, request, began))):
+    """Abandons an acquire without a response. It is sent at once only if it cannot be deferred."""
+    if not attempt.sent or (yield from _defer(core, request)):
         return
     try:
-        attempt.lease_id = yield from _find(core, request, budget)
+        attempt.lease_id = yield from _cancel(core, request, budget)
     except Unavailable as error:
-        if not (yield from _defer(core, request, began)):
+        if not (yield from _defer(core, request)):
             log.debug("cannot abandon the acquire of %s: %s", request.name, error)
     except AuthError as error:
         log_lost([request], error)
@@ -87,10 +87,14 @@ def _abandon_by_key(core: Core, request: AcquireRequest, attempt: Attempt, budge
         yield from abandon(core, request, attempt, budget)
 
 
-def _find(
+def _cancel(
     core: Core, request: AcquireRequest, budget: float, response: Optional[Response] = None
 ) -> Flow[Optional[str]]:
-    """Repeats an acquire, unless a batch has its ``response``, and returns the lease id. Raises if that is unknown."""
+    """Cancels an acquire, unless a batch has its ``response``. Raises if that fails.
+
+    Returns the id of a lease that must still be released: one that has expired, or one from a cluster whose feature level
+    makes it ignore the cancel header.
+    """
     try:
         response = response or (yield from core.send(request.cleanup(), budget))
         if response.status >= 300:
@@ -105,9 +109,9 @@ def _find(
         return error._expired_lease
 
 
-def _defer(core: Core, request: AcquireRequest, began: float) -> Flow[bool]:
+def _defer(core: Core, request: AcquireRequest) -> Flow[bool]:
     """Leaves a cleanup by key to :mod:`..deferred`. Returns False if that does not accept it."""
-    if not core.deferred.add(request, began):
+    if not core.deferred.add(request):
         return False
     if core.deferred.flows_wanted():
         yield Background(functools.partial(send_deferred, core), in_thread=True)
@@ -115,9 +119,9 @@ def _defer(core: Core, request: AcquireRequest, began: float) -> Flow[bool]:
 
 
 def _abandon_all(core: Core, requests: list[AcquireRequest], budget: float) -> Flow[list[AcquireRequest]]:
-    """Abandons acquires by key, in batches if possible. Returns those for which no node responded."""
+    """Abandons acquires by key, in batches if possible. Returns those that must be retried."""
     try:
-        items = yield from _repeat_batch(core, requests, budget)
+        items = yield from _cancel_batch(core, requests, budget)
     except Unavailable:
         return requests
     failed: list[AcquireRequest] = []
@@ -128,7 +132,7 @@ def _abandon_all(core: Core, requests: list[AcquireRequest], budget: float) -> F
         try:
             if failed and item is None:
                 failed.append(request)
-            elif lease_id := (yield from _find(core, request, budget, item)):
+            elif lease_id := (yield from _cancel(core, request, budget, item)):
                 release = _unused_release(core, request, lease_id, was_extended=False)
                 groups.setdefault(wire.lease_subject(lease_id), []).append(release)
         except Unavailable:
@@ -145,11 +149,12 @@ def _abandon_all(core: Core, requests: list[AcquireRequest], budget: float) -> F
     return failed
 
 
-def _repeat_batch(core: Core, requests: list[AcquireRequest], budget: float) -> Flow[Optional[list[Response]]]:
-    """Returns the response to each acquire, or None if they must be sent separately."""
+def _cancel_batch(core: Core, requests: list[AcquireRequest], budget: float) -> Flow[Optional[list[Response]]]:
+    """Returns the response to each cleanup, or None if they must be sent separately."""
     if len(requests) == 1:
         return None
     batch = wire.batch(wire.ACQUIRE_BATCH, requests[0].subject, [request.item for request in requests])
+    batch.headers = requests[0].cancel_header
     try:
         return responses.batch_items((yield from core.send(batch, budget)), len(requests))
     except RateQueueError as error:

@@ -9,6 +9,7 @@ from .. import probes, responses, retry, wire
 from ..effects import Flow, Probe, Reply, Send
 from ..local import Local
 from ..log import log
+from ..outage import OUTAGE_AFTER, OVERLOAD_GRACE, Call
 from ..settings import OnUnavailable
 from ..split import OnQueued, SplitAcquire
 from ..state import Core
@@ -16,12 +17,10 @@ from ..wire import AcquireRequest, Response
 from .abandoning import abandon_in_background
 from .fallback import applies_until, fall_back, refresh
 from .grants import Attempt, Grant, margin
-from .waiting import await_grant
+from .waiting import LAST_POLL, await_grant
 
 GRACE = 5.0
 """Seconds by which an acquire may exceed its timeout when nodes are unreachable or slow."""
-FALLBACK_AFTER = 3.0
-"""Seconds of failed attempts after which ``on_unavailable`` applies."""
 
 
 def first_send(core: Core, request: AcquireRequest, choice: Optional[OnUnavailable], now: float) -> Optional[Send]:
@@ -34,14 +33,17 @@ def first_send(core: Core, request: AcquireRequest, choice: Optional[OnUnavailab
     if choice != "deny":
         if isinstance(choice, Local) or now < applies_until(core, request, choice):
             return None
-        budget = min(budget, FALLBACK_AFTER)
+        budget = min(budget, OUTAGE_AFTER)
     if now >= core.nodes.probe_at or core.placements.splits(request):
         return None
-    http = request.http(0, choice != "deny")
-    url = core.nodes.first(http.subject)
-    if core.nodes.overload.applies(url, now):
-        return None
-    return Send(url, http, max(retry.attempt_timeout(budget, 0), retry.ATTEMPT_TIMEOUT_MIN))
+    http, timeout = request.http(0), max(retry.attempt_timeout(budget, 0), retry.ATTEMPT_TIMEOUT_MIN)
+    return Send(core.nodes.first(http.subject), http, timeout, _call(core, request, now, budget, choice != "deny"))
+
+
+def _call(core: Core, request: AcquireRequest, began: float, budget: float, has_fallback: bool) -> Call:
+    waits = request.wait > 0
+    ends = began + (request.wait + OVERLOAD_GRACE if waits else min(budget, OVERLOAD_GRACE))
+    return Call(core.nodes, core.clock, began, ends, waits, has_fallback)
 
 
 def immediate_grant(core: Core, request: AcquireRequest, attempt: Attempt, reply: Reply) -> Optional[Grant]:
@@ -61,8 +63,6 @@ def immediate_grant(core: Core, request: AcquireRequest, attempt: Attempt, reply
     attempt.lease_id = lease.id
     if len(core.nodes.urls) > 1 and reply.sent >= core.nodes.failed_back_at:
         core.nodes.granted(request.subject, wire.lease_subject(lease.id), reply.url, reply.leader, now)
-    core.nodes.overload.record_timely(reply.url)
-    core.record_served(request)
     return Grant(lease, until)
 
 
@@ -73,25 +73,25 @@ def acquire(core: Core, request: AcquireRequest, attempt: Attempt, choice: Optio
     began = core.clock() if attempt.first is None else attempt.first.sent
     if core.nodes.claim_probe(began):
         yield Probe(probes.fail_back(core.nodes, core.clock))
+    call = _call(core, request, began, budget, choice != "deny")
     try:
         if choice == "deny":
-            return (yield from _acquire_or_split(core, request, attempt, began, budget, wire.HOLD_MS_MAX))
-        return (yield from _acquire_or_fall_back(core, request, attempt, began, min(budget, FALLBACK_AFTER), choice))
+            return (yield from _acquire_or_split(core, request, attempt, call, budget))
+        return (yield from _acquire_or_fall_back(core, request, attempt, call, min(budget, OUTAGE_AFTER), choice))
     except RateQueueError:
         yield from abandon_in_background(core, request, attempt)
         raise
 
 
 def _acquire_or_fall_back(
-    core: Core, request: AcquireRequest, attempt: Attempt, began: float, budget: float, choice: OnUnavailable
+    core: Core, request: AcquireRequest, attempt: Attempt, call: Call, budget: float, choice: OnUnavailable
 ) -> Flow[Grant]:
     cause: Optional[Unavailable] = None
     is_first = False
-    attempt.has_fallback = True
     while True:
         if attempt.first is not None or core.clock() >= applies_until(core, request, choice):
             try:
-                grant = yield from _acquire_or_split(core, request, attempt, began, budget, wire.HOLD_MS_FALLBACK)
+                grant = yield from _acquire_or_split(core, request, attempt, call, budget)
             except Unavailable as unavailable:
                 cause, is_first = unavailable, core.mark_down(request.name)
             else:
@@ -102,7 +102,7 @@ def _acquire_or_fall_back(
         if is_total := core.clock() < core.all_down_until():
             # The first node that responds ends the outage for the other resources.
             yield from probes.check_all(core.nodes, core.clock)
-        degraded = yield from fall_back(core, request, began, choice, cause)
+        degraded = yield from fall_back(core, request, call.began, choice, cause)
         if degraded is not None:
             if is_first:
                 how = "with a local limit" if isinstance(choice, Local) else "without a limit"
@@ -113,22 +113,26 @@ def _acquire_or_fall_back(
             return degraded
 
 
-def _acquire_or_split(
-    core: Core, request: AcquireRequest, attempt: Attempt, began: float, budget: float, hold_ms: int
-) -> Flow[Grant]:
+def _acquire_or_split(core: Core, request: AcquireRequest, attempt: Attempt, call: Call, budget: float) -> Flow[Grant]:
     """Acquires from the cluster. A pool that turns out to have several placements is left to :mod:`..split`."""
+    began = call.began
     deadline = began + request.wait + GRACE
     if attempt.first is not None or not core.placements.splits(request):
         try:
-            return (yield from await_grant(core, request, attempt, began, deadline, budget, hold_ms))
+            return (yield from await_grant(core, request, attempt, call, began, deadline, budget))
         except RateQueueError as error:
             if not core.placements.learn(request, error):
                 raise
 
     def acquire_part(part: AcquireRequest, seconds: float, on_queued: OnQueued) -> Flow[Grant]:
         attempt.part, attempt.was_extended = part, False
+        now = core.clock()
+        # Placements that are down may have used up the grace period, which then shortens the window of the next.
+        seconds = min(seconds, max(deadline - now, LAST_POLL))
+        own = _call(core, part, now, seconds, call.has_fallback)
+        own.began, own.ends = began, min(own.ends, call.ends)
         try:
-            return (yield from await_grant(core, part, attempt, core.clock(), deadline, seconds, hold_ms, on_queued))
+            return (yield from await_grant(core, part, attempt, own, now, deadline, seconds, on_queued))
         except RateQueueError:
             yield from abandon_in_background(core, part, attempt)
             attempt.part = None

@@ -46,7 +46,7 @@ def fall_back(
     if not limiters:
         raise cause or Unavailable(f"{unavailable} and the limits are unknown. Retry later, or pass limits to local().")
 
-    until = began + min(request.wait, max(_wait_max(core, name, request) for name in limiters))
+    until = began + min(request.wait, max(core.wait_max(name, request, float("inf")) for name in limiters))
     while True:
         wait = float("inf")
         for name, limiter in limiters.items():
@@ -76,14 +76,6 @@ def fall_back(
 def _degraded(request: AcquireRequest, resource: str, waited: float, free: Optional[Callable[[], None]]) -> Grant:
     view = LeaseView(f"degraded.{request.key}", resource, "held", 0, {}, float("inf"), waited, 0, 0.0)
     return Grant(view, float("inf"), degraded=True, free=free)
-
-
-def _wait_max(core: Core, resource: str, request: AcquireRequest) -> float:
-    """Returns the seconds for which a resource, as last known, lets a request wait."""
-    view = core.known.get(resource) or {}
-    wait_ms_max = (view.get("queue") or {}).get("max_wait_ms")
-    is_uncapped = request.has_timeout and view.get("uncapped_waits")
-    return float("inf") if wait_ms_max is None or is_uncapped else wait_ms_max / 1000
 
 
 def refresh(core: Core, request: AcquireRequest) -> Flow[None]:

@@ -45,7 +45,6 @@ class Attempt:
     slots_max: int = polls.PER_QUEUE_MAX
     """The most long polls of its queue."""
     was_extended: bool = False
-    has_fallback: bool = False
     first: Optional[retry.FirstAttempt] = None
     """The result of the straight path, with which the flow continues."""
     part: Optional[AcquireRequest] = None

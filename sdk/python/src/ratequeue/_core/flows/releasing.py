@@ -8,10 +8,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from ...errors import AuthError, LeaseLost, RateQueueError, Unavailable
-from .. import responses, retry, wire
+from .. import responses, wire
 from ..effects import Background, Flow, Sleep
 from ..feedback import Feedback
 from ..log import log, warn_once
+from ..outage import RESPONSE_TIME_MIN
 from ..outbox import OUTBOX
 from ..responses import LeaseView
 from ..state import Core, log_warning
@@ -70,7 +71,7 @@ def release(core: Core, lease: LeaseView, feedback: Feedback, valid_until: float
         if OUTBOX.retry(lease.id, error.retry_after or 0.0):
             return not lost
         start = core.clock() + (error.retry_after or 0.0)
-        if until - start > retry.RESPONSE_TIME_MIN:
+        if until - start > RESPONSE_TIME_MIN:
             yield Background(functools.partial(_release_later, core, lease, feedback, start, until, lost, valid_until))
         elif not lost:
             OUTBOX.retry_until(core, Release(lease, feedback), valid_until)

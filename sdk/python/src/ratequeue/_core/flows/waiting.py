@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import random
 from typing import Optional
 
 from ...errors import LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout
-from .. import polls, responses, retry, wire
+from .. import polls, responses, wire
 from ..backlog import Member
 from ..effects import Flow, Park, Progress, Sleep
 from ..log import log
+from ..outage import OVERLOAD_GRACE, Call
 from ..polls import PARK_MAX, PARK_MIN
 from ..responses import LeaseView
 from ..retry import PollInterrupted
@@ -26,8 +26,10 @@ PARKED_MANY = 32
 """Number of parked waiters beyond which all use the longer interval, and share their polls."""
 POLLS_MANY = 128
 """Number of long polls beyond which they have their full length even with a fallback, which is then slower to apply."""
-OVERLOAD_FOR = 30.0
-"""Seconds after which an acquire gives up if its requests keep failing while others of its resource are completed."""
+WAIT_MAX_DEFAULT = 600.0
+"""Seconds for which the server lets an acquire without a timeout wait, unless its resource sets another time."""
+LAST_HOLD = OVERLOAD_GRACE / 2
+"""A long poll ends this many seconds before an overload would end its call."""
 SILENT_AFTER = 14.0
 """Seconds without a poll after which a queue position has probably ended for that reason. The server's limit is 15."""
 REQUEUES_MAX = 3
@@ -37,54 +39,50 @@ def await_grant(
     core: Core,
     request: AcquireRequest,
     attempt: Attempt,
+    call: Call,
     began: float,
     deadline: float,
     budget: float,
-    hold_ms_usual: int,
     on_queued: Optional[OnQueued] = None,
 ) -> Flow[Grant]:
     """Acquires from the cluster, and polls until the lease is granted or the timeout ends."""
     # The first request is not a long poll, so that a waiter learns its lease id and position at once.
     hold_ms, hold_ms_max = 0, wire.HOLD_MS_MAX
     interrupted: Optional[PollInterrupted] = None
-    failing_since, requeues = float("inf"), 0
+    hold_ms_usual = wire.HOLD_MS_FALLBACK if call.has_fallback else wire.HOLD_MS_MAX
+    requeues = 0
     waiter: Optional[polls.Waiter] = None
     try:
         while True:
             started = core.clock() if attempt.first is None else began
-            # An overloaded node decides few acquires, so one that it decides at any time of this poll counts.
-            # The straight path began before any overload, which may be the timeouts of a node that has just hung.
-            was_overloaded = attempt.first is None and core.is_overloaded(request)
-            window = float("inf") if was_overloaded else budget - retry.RESPONSE_TIME_MIN
+            if (hold_left := call.ends - LAST_HOLD - started) > 0:
+                hold_ms = min(hold_ms, int(hold_left * 1000))
             try:
-                lease, response = yield from _poll(core, request, attempt, hold_ms, budget, deadline)
+                lease, response = yield from _poll(core, request, attempt, call, hold_ms, budget, deadline)
                 if lease.state == "held":
                     if waiter is not None:
                         polls.SLOTS.leave(waiter)
-                    return (yield from _confirm(core, request, attempt, lease, response.sent))
+                    if grant := (yield from _confirm(core, request, attempt, lease, response.sent)):
+                        return grant
+                    waiter, hold_ms = None, 0
+                    continue
             except PollInterrupted as error:
                 # Check at once: the lease may have been granted meanwhile.
                 interrupted, hold_ms = error, 0
                 continue
             except LeaseLost as error:
-                if requeues == REQUEUES_MAX or not _may_requeue(core, request, waiter, error, began):
-                    raise
-                assert waiter is not None
-                polls.SLOTS.leave(waiter)
+                _check_requeue(core, request, waiter, error, began, requeues)
+                if waiter is not None:
+                    polls.SLOTS.leave(waiter)
                 request.renew(core.clock() - began)
-                waiter, hold_ms, requeues = None, 0, requeues + 1
+                attempt.clear()
+                attempt.was_extended = False
+                waiter, hold_ms, requeues = None, 0, requeues + (error.state != "lapsed")
                 continue
-            except Unavailable as error:
-                if not _serves_others(core, request, error, started, window):
-                    raise
-                failing_since, hold_ms = min(failing_since, started), 0
-                yield Sleep(_overload_backoff(core, request, error, failing_since, deadline))
-                continue
-            failing_since = float("inf")
             if lease.deferred and request.wait <= 0:
                 message = f"{request.name}: the grant arrived late, its load no longer fits, and timeout is 0."
                 raise Rejected(message, retry_after=lease.retry_after)
-            if core.clock() > deadline - LAST_POLL:
+            if core.clock() > deadline - LAST_POLL or call.time_left() <= LAST_HOLD:
                 raise WaitTimeout(f"{request.name}: still queued after {request.wait:g} s. Use a longer timeout.")
 
             if on_queued is not None:
@@ -114,14 +112,20 @@ def await_grant(
             polls.SLOTS.leave(waiter)
 
 
-def _may_requeue(
-    core: Core, request: AcquireRequest, waiter: Optional[polls.Waiter], error: LeaseLost, began: float
-) -> bool:
-    """Returns True if the server dropped a waiter because this process was silent, and it may queue again."""
+def _check_requeue(
+    core: Core, request: AcquireRequest, waiter: Optional[polls.Waiter], error: LeaseLost, began: float, requeues: int
+) -> None:
+    """Raises unless the acquire may queue again, because its grant has lapsed or this process was silent."""
+    if request.has_given_key:
+        raise error
     now = core.clock()
-    was_silent = waiter is not None and now - waiter.polled_at > SILENT_AFTER
-    is_dropped = error.state in ("cancelled", "lapsed")
-    return was_silent and is_dropped and not request.has_given_key and now < began + request.wait
+    has_time = now < began + request.wait
+    if error.state == "lapsed" and not has_time:
+        message = f"{request.name}: the grant lapsed before it arrived, and the timeout is over."
+        raise (WaitTimeout if request.wait > 0 else Rejected)(message) from error
+    was_dropped = error.state == "cancelled" and waiter is not None and now - waiter.polled_at > SILENT_AFTER
+    if error.state != "lapsed" and not (was_dropped and has_time and requeues < REQUEUES_MAX):
+        raise error
 
 
 def _park(
@@ -143,27 +147,8 @@ def _park(
     yield Park(waiter, min(PARK_MAX if rarely else PARK_MIN, left if left > 0 else PARK_MIN / 4))
 
 
-def _serves_others(core: Core, request: AcquireRequest, error: Unavailable, started: float, window: float) -> bool:
-    """Returns True if nodes kept deciding other acquires of the resource while this one failed, so there is no outage."""
-    is_recent = core.served_at(request) > max(started, core.clock() - window)
-    return is_recent and error.code != wire.FEATURE_NOT_ENABLED
-
-
-def _overload_backoff(core: Core, request: AcquireRequest, error: Unavailable, since: float, deadline: float) -> float:
-    """Returns the delay before an acquire that failed in an overload is repeated. Raises if its time is up."""
-    delay = (error.retry_after or 0.0) + random.uniform(0, retry.BACKOFF_MAX)
-    message = f"{request.name}: the nodes are completing other acquires of this client, but not this one: {error}"
-    if request.wait <= 0:
-        raise Rejected(message, retry_after=delay) from error
-    if not (error.code == responses.OVERLOADED and error.no_effect):
-        deadline = min(deadline, since + OVERLOAD_FOR)
-    if core.clock() + delay > deadline - LAST_POLL:
-        raise WaitTimeout(message, retry_after=delay) from error
-    return delay
-
-
 def _poll(
-    core: Core, request: AcquireRequest, attempt: Attempt, hold_ms: int, budget: float, deadline: float
+    core: Core, request: AcquireRequest, attempt: Attempt, call: Call, hold_ms: int, budget: float, deadline: float
 ) -> Flow[tuple[LeaseView, Response]]:
     """Sends the acquire once, with retries, and records in ``attempt`` what it may have created."""
     attempt.sent = True
@@ -171,30 +156,24 @@ def _poll(
         first, attempt.first = attempt.first, None
         now = core.clock() if first is None else first.sent
         # The process may have been busy until after the deadline, and the node still needs time to respond.
-        until = min(max(deadline, now + LAST_POLL), now + hold_ms / 1000 + budget)
-        http = request.http(hold_ms, attempt.has_fallback)
-        response = yield from core.send(http, budget, until, began=now, first=first, has_fallback=attempt.has_fallback)
+        until = max(deadline, now + LAST_POLL)
+        if not call.waits:
+            until = min(until, now + budget)
+        elif not request.has_timeout:
+            wait_max = core.wait_max(request.resources[0], request, WAIT_MAX_DEFAULT)
+            until = now + hold_ms / 1000 + max(wait_max, budget)
+        response = yield from core.send(request.http(hold_ms), budget, until, began=now, first=first, call=call)
     except Unavailable as error:
         attempt.outcome_unknown = attempt.outcome_unknown or not error.no_effect
         # A queue position is an effect, even if the last attempts had none.
         if attempt.lease_id is not None and error.no_effect:
             error.no_effect, error.code = False, None
-        if error.code == responses.OVERLOADED and error.no_effect and request.wait <= 0:
-            raise Rejected(
-                str(error),
-                retry_after=error.retry_after,
-                code=error.code,
-                status=error.status,
-                request_id=error.request_id,
-            ) from error
         raise
     except RateQueueError as error:
         attempt.outcome_unknown = attempt.outcome_unknown or error._outcome_unknown
         if request.wait > 0:
             responses.explain_early_rejection(error)
         has_ended = error.code in responses.NO_LEASE or error.budget is not None
-        if has_ended:
-            core.record_served(request)
         if has_ended or not attempt.needs_cleanup:
             attempt.end(request, error)
         raise
@@ -209,12 +188,13 @@ def _poll(
         attempt.outcome_unknown = True
         raise
     attempt.lease_id = lease.id
-    core.record_served(request)
     return lease, response
 
 
-def _confirm(core: Core, request: AcquireRequest, attempt: Attempt, lease: LeaseView, sent: float) -> Flow[Grant]:
-    """Determines until when a granted lease is valid.
+def _confirm(
+    core: Core, request: AcquireRequest, attempt: Attempt, lease: LeaseView, sent: float
+) -> Flow[Optional[Grant]]:
+    """Determines until when a granted lease is valid. Returns None if only another poll can tell.
 
     The server reports the time left when it responds, and the response may be delayed, so the client counts from when it
     sent the successful attempt. After a long poll little of that time may be left, and the lease is extended first.
@@ -228,7 +208,7 @@ def _confirm(core: Core, request: AcquireRequest, attempt: Attempt, lease: Lease
             until = valid_until_of((yield from core.send(extend, left / 2 if left > 0 else 1.0)))
         except Unavailable:
             if left <= 0:
-                raise
+                return None
     if until <= core.clock():
         raise LeaseLost(f"{lease.resource}: the lease expired before it could be used. Use a longer ttl.")
     return Grant(lease, until, was_extended=attempt.was_extended)
