@@ -1,13 +1,15 @@
 //! The Rust client, against real nodes and against servers that misbehave.
 
+mod backlog;
 mod batch;
 mod budgets;
 mod builder;
+mod cleanups;
 mod credentials;
 mod endings;
 mod fake;
 mod fast;
-mod overload;
+pub mod overload;
 mod queueing;
 mod randomized;
 mod recovery;

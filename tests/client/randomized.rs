@@ -21,9 +21,10 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(4);
 const HELD: &str = "200 held";
 const WAITING: &str = "202 waiting";
 const RELEASED: &str = "200 released";
+const BUSY: &str = "429 too-many-requests";
 const HANG: &str = "hang";
 /// Transient failures that guarantee that the request had no effect.
-const NO_EFFECT: [&str; 3] = ["503 no-quorum", "429 too-many-requests", "507 storage-full"];
+const NO_EFFECT: [&str; 3] = ["503 no-quorum", BUSY, "507 storage-full"];
 /// Failures that leave the request's effect unknown. `cut` closes the connection without a
 /// response, and `cut-body` in the middle of the body. `made-up` is an unknown error code.
 const UNKNOWN_EFFECT: [&str; 7] =
@@ -61,7 +62,7 @@ fn random_row(seed: u64) -> Value {
 }
 
 /// Runs the row of this seed, checks the invariants, and returns its outcome: `held`,
-/// `unavailable` or `wait-over`.
+/// `unavailable`, `wait-over`, or `refused` after `too-many-requests`.
 async fn check_acquire(seed: u64) -> String {
     let row = random_row(seed);
     let (fake, urls) = Fake::start(&row);
@@ -71,7 +72,8 @@ async fn check_acquire(seed: u64) -> String {
     let context = format!("seed {seed}: {row} gave {replies:?} and {result:?}");
 
     assert!(
-        ["held", "unavailable", "wait-over"].contains(&outcome),
+        ["held", "unavailable", "wait-over"].contains(&outcome)
+            || result["code"] == "too-many-requests" && count(BUSY) > 0,
         "unexpected outcome, although all failures were transient: {context}"
     );
     assert!(outcome != "held" || count(HELD) > 0, "held without a grant: {context}");
@@ -80,8 +82,10 @@ async fn check_acquire(seed: u64) -> String {
     assert!(had_no_effect(&replies) || !reports_no_effect, "wrongly reports no effect: {context}");
 
     // The client must reach a healthy node, unless another node has queued the request or several
-    // attempts have hung. Each hang uses up half of the remaining retry timeout.
-    let must_try_all_nodes = count(WAITING) == 0 && count(HANG) <= 1;
+    // attempts have hung. Each hang uses up half of the remaining retry timeout. In an overload,
+    // the short wait is over after one.
+    let hangs_max = usize::from(count(BUSY) == 0);
+    let must_try_all_nodes = count(WAITING) == 0 && count(HANG) <= hangs_max;
     let has_healthy_node = ["a", "b", "c"].iter().any(|node| row[node]["acquire"][0] == HELD);
     assert!(
         outcome == "held" || !must_try_all_nodes || !has_healthy_node,
@@ -94,7 +98,7 @@ async fn check_acquire(seed: u64) -> String {
 async fn an_acquire_reports_its_true_outcome_for_random_responses() {
     let rows = (0..ROWS).map(|seed| tokio::spawn(check_acquire(seed)));
     let outcomes = futures::future::try_join_all(rows).await.unwrap();
-    assert_eq!(outcomes.iter().collect::<BTreeSet<_>>().len(), 3, "every outcome must occur");
+    assert_eq!(outcomes.iter().collect::<BTreeSet<_>>().len(), 4, "every outcome must occur");
 }
 
 /// Sends a release to three nodes, most of which fail. Returns true if its effect is unknown.

@@ -130,7 +130,7 @@ async fn serve(fake: Arc<Fake>, name: &'static str, stream: TcpStream) -> std::i
 }
 
 /// Sends a reply. Returns true if the connection stays open.
-async fn send_reply(
+pub async fn send_reply(
     stream: &mut BufReader<TcpStream>,
     reply: &str,
     ttl_ms: Option<u64>,
@@ -160,7 +160,7 @@ async fn send_reply(
 }
 
 /// Builds the HTTP response for a scripted reply, such as `200 held` or `503 no-quorum`.
-fn http_response(reply: &str, ttl_ms: u64) -> String {
+pub fn http_response(reply: &str, ttl_ms: u64) -> String {
     let (status, body_kind) = reply.split_once(' ').unwrap();
     let body = match body_kind {
         "html" => "<html>no node</html>".to_owned(),

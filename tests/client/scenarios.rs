@@ -155,10 +155,12 @@ fn request_of(call: &Value) -> AcquireRequest {
 }
 
 /// Converts an error to the format of a scenario's `expect`.
-fn outcome_of(error: &ClientError) -> Value {
+fn outcome_of(error: &ClientError, call: &Value) -> Value {
+    let overloaded = if call["timeout_ms"] == 0 { "rejected" } else { "wait-timeout" };
     let outcomes = [
         (ErrorCode::LimitExceeded, "rejected"),
         (ErrorCode::WaitTimeout, "wait-timeout"),
+        (ErrorCode::TooManyRequests, overloaded),
         (ErrorCode::QueueFull, "queue-full"),
         (ErrorCode::LoadExceedsCapacity, "load-too-large"),
         (ErrorCode::LeaseEnded, "lease-lost"),
@@ -200,7 +202,7 @@ async fn acquire(client: &Client, call: &Value) -> (Value, Option<Held>) {
             (actual, Some(held))
         }
         Ok(Err(error)) => {
-            let actual = outcome_of(&error);
+            let actual = outcome_of(&error, call);
             if actual["outcome"] == "lease-lost" {
                 acquisition.give_up().await.unwrap();
             }
@@ -251,7 +253,8 @@ async fn run_scenario(scenario: &Value) -> Vec<String> {
         results.iter().filter(unexpected).map(|actual| format!("{actual} is not {expect}")),
     );
     mismatches.extend(fake.steps.get(steps_taken).map(|step| format!("{step} was not taken")));
-    mismatches.extend((sent.len() > calls.len()).then(|| format!("a retry differed: {sent:?}")));
+    let keys = calls.len() + fake.steps.iter().filter(|step| step["new_key"] == true).count();
+    mismatches.extend((sent.len() > keys).then(|| format!("a retry differed: {sent:?}")));
     mismatches.extend((start.elapsed() > within).then(|| format!("it took {:?}", start.elapsed())));
     mismatches
 }

@@ -1,39 +1,98 @@
 //! The requests to which the fallback applies.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::setup::{ProxyProcess, Upstream, assert_rejected, send};
+use futures::future::{join_all, try_join_all};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use super::setup::{ProxyProcess, Setup, USAGE, Upstream, assert_rejected, send};
+use crate::client::overload::{Fake, cases};
+use crate::harness::{InProcessNode, concurrency};
 
 /// The response of a scripted node that has no free capacity.
 const NO_CAPACITY: &str =
     r#"{"type": "t", "title": "t", "status": 429, "code": "queue-full", "detail": "d"}"#;
 
-#[tokio::test]
-async fn an_acquire_that_starves_beside_decided_ones_falls_back() {
-    let (node, upstream) = (Upstream::start().await, Upstream::start().await);
-    let flags = ["--on-unavailable", "allow", "--wait", "0"];
-    let proxy = ProxyProcess::start(&node.url, &upstream.url, "r", &flags).await;
+/// A request whose load needs no read of the resource.
+const SHORT: &str = r#"{"model": "m", "max_tokens": 1}"#;
+
+/// Responds to every request with 200.
+fn accept_all(upstream: Upstream) {
     tokio::spawn(async move {
         loop {
-            let (request, peer) = node.next().await;
-            if request.contains("starved") {
-                tokio::spawn(peer.assert_closed());
-            } else {
-                peer.respond(429, "", NO_CAPACITY).await;
-            }
+            upstream.next().await.1.respond(200, "", USAGE).await;
         }
     });
-    let _starved = send(proxy.chat().header("ratequeue-lane", "starved"));
-    let others = async {
-        loop {
-            send(proxy.chat());
-            tokio::time::sleep(Duration::from_millis(50)).await;
+}
+
+async fn play(case: Value) {
+    let ((fake, urls), upstream) = (Fake::start(&case), Upstream::start().await);
+    let wait = format!("{}ms", case["timeout_ms"].as_u64().unwrap_or(600_000));
+    let flags = ["--wait", &wait, "--on-unavailable", case["mode"].as_str().unwrap_or("deny")];
+    let proxy = ProxyProcess::start(&urls, &upstream.url, "r", &flags).await;
+    accept_all(upstream);
+    let outcome = async || {
+        let grants = fake.grants();
+        match send(proxy.chat().body(SHORT)).await.unwrap().status().as_u16() {
+            200 if fake.grants() > grants => "held",
+            200 => "degraded",
+            429 => "rejected",
+            503 => "unavailable",
+            status => panic!("{}: {status}", case["name"]),
         }
     };
-    tokio::select! {
-        _ = upstream.next() => {}
-        () = others => {}
+
+    let began = Instant::now();
+    let (first, elapsed) = (outcome().await, began.elapsed());
+    if let Some(next) = case["expect"]["next"].as_str() {
+        assert_eq!(outcome().await, next, "{}", case["name"]);
     }
+    fake.check(first, elapsed).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_follows_the_shared_outage_rule() {
+    // The proxy has a fixed retry timeout, and generates all keys.
+    let is_playable = |case: &Value| case["retry_timeout_ms"].is_null() && case["key"].is_null();
+    let cases: Vec<_> = cases().into_iter().filter(is_playable).collect();
+    assert!(cases.len() >= 15);
+    try_join_all(cases.into_iter().map(|case| tokio::spawn(play(case)))).await.unwrap();
+}
+
+#[tokio::test]
+async fn slow_the_request_limit_of_the_key_is_no_outage() {
+    let (node, upstream) = (InProcessNode::with_keys().await, Upstream::start().await);
+    node.client.create("r", concurrency(100)).await;
+    let body = json!({"name": "proxy", "scopes": [{"action": "acquire"}], "requests_per_s": 1});
+    let key = node.client.post("/v1/keys", body).await;
+    let flags = ["--on-unavailable", "allow", "--wait", "4s", "--api-key", key.is(201).str("key")];
+    let proxy = ProxyProcess::start(&node.url(), &upstream.url, "r", &flags).await;
+    accept_all(upstream);
+
+    let responses = try_join_all((0..40).map(|_| send(proxy.chat().body(SHORT)))).await.unwrap();
+    let (sent, rejected): (Vec<_>, Vec<_>) = responses.iter().partition(|it| it.status() == 200);
+    assert!((1..20).contains(&sent.len()), "{} were sent", sent.len());
+    for response in rejected {
+        assert_eq!(response.status(), 429);
+        assert_eq!(response.headers()["ratequeue-error"], "too-many-requests");
+    }
+    proxy.wait_for_metric(&format!("forwarded_total{{lease=\"held\"}} {}", sent.len())).await;
+}
+
+#[tokio::test]
+async fn slow_an_outage_reaches_all_waiters_promptly() {
+    let setup = Setup::start(&["--on-unavailable", "allow"]).await;
+    let _holder = setup.stream("").await;
+    let waiters: Vec<_> = (0..100).map(|_| send(setup.proxy.chat())).collect();
+    setup.wait_for_stat("/queue_depth", 100).await;
+    accept_all(setup.upstream);
+
+    setup.node.signal(Signal::STOP);
+    let began = Instant::now();
+    assert!(join_all(waiters).await.into_iter().all(|it| it.unwrap().status() == 200));
+    // Most waiters would need 7 or 8 s to notice the outage themselves.
+    assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
 }
 
 #[tokio::test]

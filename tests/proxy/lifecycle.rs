@@ -98,10 +98,12 @@ async fn a_node_that_waits_for_a_lost_region_keeps_other_resources_limited() {
     tokio::spawn(async move {
         let rejection =
             r#"{"type": "t", "title": "t", "status": 429, "code": "wait-timeout", "detail": "d"}"#;
+        let undecided =
+            r#"{"type": "t", "title": "t", "status": 503, "code": "no-quorum", "detail": "d"}"#;
         loop {
             let (request, peer) = node.next().await;
             if request.contains("/far") {
-                tokio::spawn(peer.assert_closed());
+                peer.respond(503, "", undecided).await;
             } else if request.contains("/healthz") {
                 peer.respond(200, "", "").await;
             } else {
