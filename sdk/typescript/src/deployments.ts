@@ -21,15 +21,6 @@ const SHARED = {
   header: new RegExp(`^(${PROVIDERS.pools.shared_headers})$`, "i"),
   parameter: new RegExp(`^(${PROVIDERS.pools.shared_parameters})$`, "i"),
 };
-const CREDENTIAL = new RegExp(PROVIDERS.pools.credentials, "i");
-
-/** A request after its rewriting. */
-interface Adopted {
-  url: URL;
-  headers: Headers;
-  /** Descriptions of the likely credentials that it takes to another origin. */
-  exposed: string[];
-}
 
 /** @internal */
 export class Member {
@@ -67,7 +58,7 @@ export class Member {
   }
 
   /** Rewrites a request that was addressed to `source` for this deployment. */
-  adopt(source: Member, url: URL, given: Headers, isolate = false): Adopted {
+  adopt(source: Member, url: URL, given: Headers, isolate = true): { url: URL; headers: Headers } {
     const target = new URL(
       this.#base.origin + this.#path + url.pathname.slice(source.#path.length) + url.search,
     );
@@ -76,21 +67,14 @@ export class Member {
       for (const name of [...ACCOUNT_HEADERS, "host", ...source.#headers.keys()]) headers.delete(name);
       for (const name of ["key", ...source.#base.searchParams.keys()]) target.searchParams.delete(name);
     }
-    const exposed: string[] = [];
-    const screen = (kind: keyof typeof SHARED, fields: Headers | URLSearchParams, own: typeof fields) => {
-      for (const name of [...fields.keys()]) {
-        if (SHARED[kind].test(name) || own.has(name)) continue;
-        if (isolate) fields.delete(name);
-        else if (CREDENTIAL.test(name)) exposed.push(`${kind} ${JSON.stringify(name)}`);
-      }
-    };
-    if (source.#base.origin !== this.#base.origin) {
-      screen("header", headers, this.#headers);
-      screen("parameter", target.searchParams, this.#base.searchParams);
+    if (isolate && source.#base.origin !== this.#base.origin) {
+      for (const name of [...headers.keys()]) if (!SHARED.header.test(name)) headers.delete(name);
+      const query = target.searchParams;
+      for (const name of [...query.keys()]) if (!SHARED.parameter.test(name)) query.delete(name);
     }
     for (const [name, value] of this.#headers) headers.set(name, value);
     for (const [name, value] of this.#base.searchParams) target.searchParams.set(name, value);
-    return { url: target, headers, exposed };
+    return { url: target, headers };
   }
 }
 

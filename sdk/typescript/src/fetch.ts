@@ -45,7 +45,7 @@ export interface FetchOptions extends RequestOptions {
   load?: Load | ((request: { method: string; url: URL; body: unknown }) => Load) | undefined;
   /** Sends the request. Default: the global `fetch`. */
   fetch?: Fetch | undefined;
-  /** In a pool, sends only protocol and tracing headers to another origin, and none of the SDK's own query. */
+  /** In a pool, another origin gets only protocol and tracing headers and parameters, unless this is false. */
   isolate?: boolean | undefined;
   /** Removes the `RateQueue-*` headers without obeying them, for requests that others control. */
   ignoreHeaders?: boolean | undefined;
@@ -195,11 +195,7 @@ export function limitedFetch(
           signal: signal ?? null,
         };
         choices = members.map((member) => {
-          const moved = member.adopt(source, url, headers, isolate);
-          for (const field of moved.exposed) {
-            const message = `the ${field} also goes to ${member.template}, at another origin. Pass isolate: true to prevent that.`;
-            context.cluster.warnOnce(message, `exposed ${field}`);
-          }
+          const moved = member.adopt(source, url, headers, isolate !== false);
           const there = endpointOf(moved.url);
           const named = (name: string) =>
             route(name, there, moved.url.href, { ...repeatable, headers: moved.headers });

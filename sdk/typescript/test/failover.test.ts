@@ -162,7 +162,7 @@ test("a 429 counts as a failure only if it does not pause", async (t) => {
   }
 });
 
-for (const isolate of [true, false]) {
+for (const isolate of [undefined, true, false]) {
   for (const host of ["localhost", "127.0.0.1"]) {
     test(`credentials stay with their origin: isolate ${isolate}, ${host}`, async (t) => {
       const name = `keys-${isolate}-${host}`;
@@ -175,12 +175,10 @@ for (const isolate of [true, false]) {
       const lasts = (await counts()).map(({ last }) => last);
       const isForeign = host === "localhost";
       const secrets = lasts.map((last) => JSON.stringify(last).split("only-").length - 1);
-      assert.deepEqual(secrets, [3, isolate && isForeign ? 0 : 3]);
+      assert.deepEqual(secrets, [3, isolate !== false && isForeign ? 0 : 3]);
       const { traceparent, "api-key": key, "content-type": type } = lasts[1]?.headers ?? {};
       assert.deepEqual([traceparent, key, type], ["00-1", "second", "application/json"]);
-      const named = warnings.filter((each) => each.includes("isolate")).map((each) => each.split('"')[1]);
-      assert.deepEqual(named, isForeign && !isolate ? ["helicone-auth", "subscription-key"] : []);
-      assert.doesNotMatch(warnings.join(), /only-/);
+      assert.doesNotMatch(warnings.join(), /only-|isolate/);
     });
   }
 }
