@@ -2,24 +2,22 @@
 
 import { randomUUID } from "node:crypto";
 import {
-  ATTEMPT_MS,
   type Attempt,
   attemptMs,
-  BACKOFF_MS,
   type Cluster,
   leaseCall,
   leaseSubject,
   PollInterrupted,
   type RetryOptions,
 } from "./cluster.js";
-import type { Outcome } from "./deferred.js";
-import { AuthError, LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout } from "./errors.js";
+import { Cutoff } from "./cutoff.js";
+import { LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout } from "./errors.js";
 import { type LongPolls, PARK_MS, type Waiter } from "./polls.js";
 import { Release } from "./release.js";
 import type { Releases } from "./releases.js";
-import { endsAcquire, foreign, leaseOf, NOT_ENABLED, OVERLOADED } from "./replies.js";
+import { endsAcquire, foreign, leaseOf } from "./replies.js";
 import { type OnQueued, SplitAcquisition } from "./split.js";
-import { now, type Signal, sleep } from "./time.js";
+import { type Cancellation, now, sleep } from "./time.js";
 import type { Call, NoReply, Reply } from "./transport.js";
 import type { AcquireOptions, LeaseView, Load, Target } from "./types.js";
 import * as validate from "./validate.js";
@@ -36,8 +34,8 @@ const GRACE_MS = 5000;
 const LAST_POLL_MS = 1000;
 /** After an interrupted long poll, the next one is this fraction as long. */
 const SHORTEN_TO = 0.75;
-/** An acquire gives up after this long if its requests keep failing while others of its resource are decided. */
-const OVERLOAD_MS = 30_000;
+/** The server's default wait in the queue. An acquire without a timeout retries an overloaded node for as long. */
+const DEFAULT_WAIT_MS = 600_000;
 /** A queue position that ends after this long without a poll has probably ended for that reason. */
 const SILENT_MS = 14_000;
 /** A grant is extended before use if less than this fraction of its time is certain to be left. */
@@ -50,6 +48,8 @@ const PRIORITY = 5;
 export interface PoolOptions extends AcquireOptions {
   /** All resources of a pool of deployments, of which one request may have left some out. */
   wholePool?: readonly string[];
+  /** Set if the call began before this acquire. */
+  cutoff?: Cutoff;
 }
 
 export interface Grant {
@@ -83,6 +83,7 @@ export class Acquisition {
   readonly load: Load;
   readonly timeoutMs: number;
   readonly ttlMs: number | undefined;
+  readonly cutoff: Cutoff;
   key: string;
   /** True if the caller chose the key, which must then name at most one lease. */
   readonly #hasGivenKey: boolean;
@@ -93,8 +94,8 @@ export class Acquisition {
   #lease: LeaseView | undefined;
   /** True if a request may have created a lease whose id is unknown. */
   #uncertain = false;
-  /** The start of the first of the requests that have failed in a row. */
-  #failingSince = Infinity;
+  /** True from the writing of an attempt until its result. */
+  #isInFlight = false;
   /** The start of the last poll that found the acquire waiting. */
   #polledAt = Infinity;
   /** The attempt with which `run` began, until the first poll continues it. */
@@ -113,15 +114,16 @@ export class Acquisition {
     private readonly polls: LongPolls,
     target: Target,
     private readonly options: PoolOptions,
-    readonly signal: Signal,
+    readonly retryTimeoutMs: number,
+    readonly signal: Cancellation,
   ) {
-    const { load = 1, timeoutMs = Infinity, priority, ttlMs, metadata, idempotencyKey } = options;
+    const { load = 1, timeoutMs, priority, ttlMs, metadata, idempotencyKey } = options;
     this.resources = validate.checkTarget(target);
     this.name = this.resources.join(", ");
     this.lane = validate.checkLane(options.lane ?? "default");
     this.load = validate.checkLoad("load", load);
-    this.timeoutMs =
-      timeoutMs === Infinity ? validate.DURATION_MS_MAX : validate.checkDuration("timeoutMs", timeoutMs, 0);
+    this.timeoutMs = validate.checkTimeout(timeoutMs);
+    this.cutoff = options.cutoff ?? new Cutoff(this.name, this.timeoutMs, cluster.nextOverload);
     this.ttlMs = ttlMs === undefined ? undefined : validate.checkDuration("ttlMs", ttlMs, 1);
     this.#deadline = this.began + this.timeoutMs + GRACE_MS;
     this.#onWait = options.onWait;
@@ -146,24 +148,32 @@ export class Acquisition {
       body,
       headers: { "idempotency-key": this.key },
       holdMs: 0,
-      failsFast: false,
+      pool: "acquire",
+      onWrite: (timeoutMs, holdMs) => this.#onWrite(timeoutMs, holdMs),
       batch: { path: ACQUIRE_BATCH, fields: { resource: isPool ? undefined : this.name, key: this.key } },
     };
   }
 
+  #onWrite(timeoutMs: number, holdMs: number): number | undefined {
+    const deadlineMs = holdMs ? timeoutMs : this.cutoff.deadlineMs(timeoutMs);
+    if (deadlineMs === undefined) this.signal.abort(this.cutoff.rejection());
+    else this.#isInFlight = true;
+    return deadlineMs;
+  }
+
   /** Acquires, and waits in the queue across requests and nodes. Call `abandon` after a failure. */
-  run(retryTimeoutMs: number, holdMsUsual: number): Promise<Grant> {
+  run(windowMs: number, holdMsUsual: number): Promise<Grant> {
     const { wholePool = this.resources } = this.options;
-    if (wholePool.length === 1 || this.#hasGivenKey) return this.#runWhole(retryTimeoutMs, holdMsUsual);
-    return this.#runPool(wholePool, retryTimeoutMs, holdMsUsual);
+    if (wholePool.length === 1 || this.#hasGivenKey) return this.#runWhole(windowMs, holdMsUsual);
+    return this.#runPool(wholePool, windowMs, holdMsUsual);
   }
 
   /** A pool that turns out to have several placements is left to `split.ts`. */
-  async #runPool(wholePool: readonly string[], retryTimeoutMs: number, holdMs: number): Promise<Grant> {
+  async #runPool(wholePool: readonly string[], windowMs: number, holdMs: number): Promise<Grant> {
     const { cluster, releases, polls, resources, began, timeoutMs, signal } = this;
     if (!this.#split && !cluster.placements.splits(resources, wholePool)) {
       try {
-        return await this.#runWhole(retryTimeoutMs, holdMs);
+        return await this.#runWhole(windowMs, holdMs);
       } catch (error) {
         if (!cluster.placements.learn(error)) throw error;
       }
@@ -173,8 +183,8 @@ export class Acquisition {
     this.#split = split;
 
     const acquire = async (names: string[], waitMs: number, budgetMs: number, onQueued: OnQueued) => {
-      const options = { ...this.options, load: this.load, timeoutMs: waitMs };
-      const part = new Acquisition(cluster, releases, polls, names, options, signal);
+      const options = { ...this.options, load: this.load, timeoutMs: waitMs, cutoff: this.cutoff };
+      const part = new Acquisition(cluster, releases, polls, names, options, this.retryTimeoutMs, signal);
       [part.hasFallback, part.#deadline, part.#onQueued] = [this.hasFallback, this.#deadline, onQueued];
       try {
         const grant = await part.#runWhole(budgetMs, holdMs);
@@ -187,37 +197,30 @@ export class Acquisition {
     };
     const queue = `${this.#priority ?? PRIORITY} ${this.lane}`;
     const call = { resources, wholePool, queue, began, timeoutMs, signal, acquire };
-    return new SplitAcquisition(cluster, call).run(retryTimeoutMs);
+    return new SplitAcquisition(cluster, call).run(windowMs);
   }
 
-  async #runWhole(retryTimeoutMs: number, holdMsUsual: number): Promise<Grant> {
+  async #runWhole(windowMs: number, holdMsUsual: number): Promise<Grant> {
     this.signal.throwIfAborted();
-    // With a fallback, such a failure could start an outage.
-    this.#call.failsFast = this.timeoutMs === 0 && !this.hasFallback;
-    if (!this.#isNodeOverloaded) {
-      const leftMs = Math.max(this.#deadline - now(), LAST_POLL_MS);
-      const first = this.cluster.start(this.#call, Math.min(attemptMs(retryTimeoutMs), leftMs), this.signal);
-      try {
-        const grant = this.#immediateGrant(await first.result);
-        if (grant) return grant;
-      } catch {
-        // The first poll gets the same error, and handles it.
-      }
-      this.#first = first;
+    const leftMs = Math.max(this.#deadline - now(), LAST_POLL_MS);
+    const first = this.cluster.start(this.#call, Math.min(attemptMs(windowMs), leftMs), this.signal);
+    try {
+      const grant = this.#immediateGrant(await first.result);
+      if (grant) return grant;
+    } catch {
+      // The first poll gets the same error, and handles it.
     }
+    this.#first = first;
     for (let requeues = 0; ; requeues++) {
       try {
-        return await this.#queue(retryTimeoutMs, holdMsUsual);
+        return await this.#queue(windowMs, holdMsUsual);
       } catch (error) {
-        if (requeues === REQUEUES_MAX || !this.#mayRequeue(error)) throw error;
+        if (!this.#wasDropped(error)) throw error;
+        if (requeues === REQUEUES_MAX || now() >= this.began + this.timeoutMs)
+          throw new (this.timeoutMs === 0 ? Rejected : WaitTimeout)(error.message);
         this.#renew();
       }
     }
-  }
-
-  get #isNodeOverloaded(): boolean {
-    const { nodes } = this.cluster;
-    return nodes.overload.applies(nodes.first(this.#call.subject));
   }
 
   /** Returns the grant in a first response that needs nothing else, as most do. */
@@ -227,16 +230,13 @@ export class Acquisition {
     const view = this.#read(reply);
     const until = validUntil(reply);
     if (view.state !== "held" || until - now() <= (view.expires_in_ms ?? 0) * CONFIRM_BELOW) return undefined;
-    this.cluster.nodes.overload.recordTimely(reply.url);
-    this.#recordServed();
     return { view, validUntil: until, rateLimit: reply.rateLimit };
   }
 
-  /** Returns true if the server dropped the waiter because this process was silent, and it may queue again. */
-  #mayRequeue(error: unknown): boolean {
-    const isDropped = error instanceof LeaseLost && ["cancelled", "lapsed"].includes(error.state ?? "");
-    const wasSilent = now() - this.#polledAt > SILENT_MS;
-    return isDropped && wasSilent && !this.#hasGivenKey && now() < this.began + this.timeoutMs;
+  /** Returns true if the grant has lapsed unseen, or if the server dropped the waiter because it was silent. */
+  #wasDropped(error: unknown): error is LeaseLost {
+    if (!(error instanceof LeaseLost) || this.#hasGivenKey) return false;
+    return error.state === "lapsed" || (error.state === "cancelled" && now() - this.#polledAt > SILENT_MS);
   }
 
   /** Makes this a request for a new queue position. */
@@ -253,7 +253,7 @@ export class Acquisition {
     };
   }
 
-  async #queue(retryTimeoutMs: number, holdMsUsual: number): Promise<Grant> {
+  async #queue(windowMs: number, holdMsUsual: number): Promise<Grant> {
     let holdMsMax = HOLD_MS.max;
     const deadline = this.#deadline;
     // The first request is no long poll, so that the client learns the lease id at once.
@@ -263,8 +263,8 @@ export class Acquisition {
     let grant: Grant;
     try {
       for (;;) {
-        const reply = await this.#poll(holdMs, retryTimeoutMs, deadline);
-        if (reply === undefined || reply instanceof PollInterrupted) {
+        const reply = await this.#poll(holdMs, windowMs);
+        if (reply instanceof PollInterrupted) {
           [interrupted, holdMs] = [reply, 0];
           continue;
         }
@@ -304,7 +304,7 @@ export class Acquisition {
     } finally {
       if (waiter) this.polls.leave(waiter);
     }
-    return this.#confirm(grant);
+    return this.#confirm(grant, windowMs);
   }
 
   /** Joins the client's waiters. Its short polls are batched with theirs from then on. */
@@ -314,89 +314,38 @@ export class Acquisition {
     return this.polls.join(`${this.name} ${this.#priority ?? PRIORITY} ${this.lane}`, leaseId);
   }
 
-  /** Sends the acquire once, with retries. Returns undefined if it must be repeated after an overload. */
-  async #poll(
-    holdMs: number,
-    budgetMs: number,
-    deadline: number,
-  ): Promise<Reply | PollInterrupted | undefined> {
-    const { signal, hasFallback } = this;
+  /** Sends the acquire once, with retries. */
+  async #poll(holdMs: number, budgetMs: number): Promise<Reply | PollInterrupted> {
     const first = this.#first;
     this.#first = undefined;
-    if (!first) signal.throwIfAborted();
-    const started = first?.sentAt ?? now();
-    // An overloaded node decides few acquires, so one that it decides at any time of this poll counts.
-    // A first attempt began before any overload, which may be the timeouts of a node that has just hung.
-    const windowMs = !first && this.#isNodeOverloaded ? Infinity : budgetMs - ATTEMPT_MS.fair;
-    let requiredMs = 0;
-    const onUncertain = () => {
-      this.#uncertain = true;
+    if (!first) this.signal.throwIfAborted();
+    const onFailure = ({ noEffect }: Unavailable) => {
+      this.#uncertain ||= !noEffect;
+      this.#isInFlight = false;
     };
-    const onOverloaded = (retryAfterMs: number) => {
-      requiredMs = retryAfterMs;
-    };
-    // The process may have been busy until after the deadline, and the node still needs time to respond.
-    const until = Math.max(deadline, started + LAST_POLL_MS);
     try {
-      const options = {
-        first,
-        budgetMs,
-        until,
-        signal,
-        hasFallback,
-        onUncertain,
-        onOverloaded,
-        isAcquire: true,
-      };
-      const reply = await this.cluster.call(holdMs ? { ...this.#call, holdMs } : this.#call, options);
-      this.#recordServed();
-      return reply;
+      const options = { ...this.#retries(budgetMs, first?.sentAt), first, onFailure };
+      return await this.cluster.call(holdMs ? { ...this.#call, holdMs } : this.#call, options);
     } catch (error) {
       if (error instanceof PollInterrupted) return error;
-      if (signal.aborted || !(error instanceof RateQueueError)) onUncertain();
-      else if (endsAcquire(error)) {
-        this.#recordServed();
-        this.#forget(error);
-      } else if (error instanceof Unavailable && this.#servesOthers(error, started, windowMs)) {
-        this.#failingSince = Math.min(this.#failingSince, started);
-        await sleep(this.#overloadBackoff(error, requiredMs, deadline), signal);
-        return undefined;
-      }
-      if (!(error instanceof Unavailable) || !error.noEffect) throw error;
-
-      const { status, requestId, code } = error;
-      if (this.#lease !== undefined) {
-        throw new Unavailable(`${this.name}: lost contact while queued. ${error.message}`, { requestId });
-      }
-      if (code === OVERLOADED && this.timeoutMs === 0) {
-        throw new Rejected(error.message, { code, status, requestId });
-      }
-      throw error;
+      if (this.signal.aborted || !(error instanceof RateQueueError)) this.#uncertain ||= this.#isInFlight;
+      else if (endsAcquire(error)) this.#forget(error);
+      if (!(error instanceof Unavailable) || !error.noEffect || this.#lease === undefined) throw error;
+      const { message, requestId } = error;
+      throw new Unavailable(`${this.name}: lost contact while queued. ${message}`, { requestId });
+    } finally {
+      this.#isInFlight = false;
     }
   }
 
-  #recordServed(): void {
-    this.#failingSince = Infinity;
-    this.cluster.servedAt.set(this.name, now());
-  }
-
-  /** Returns true if nodes kept deciding other acquires of the resource while this one failed. That is no outage. */
-  #servesOthers({ code }: Unavailable, started: number, windowMs: number): boolean {
-    const servedAt = this.cluster.servedAt.get(this.name) ?? -Infinity;
-    return servedAt > Math.max(started, now() - windowMs) && code !== NOT_ENABLED;
-  }
-
-  /** Returns the delay before an acquire that failed in an overload is repeated. Throws if its time is up. */
-  #overloadBackoff(error: Unavailable, requiredMs: number, deadline: number): number {
-    const { code, status, requestId, noEffect } = error;
-    const retryAfterMs = requiredMs + Math.ceil(Math.random() * BACKOFF_MS.max);
-    const message = `${this.name}: the nodes are completing other acquires of this client, but not this one. ${error.message}`;
-    if (this.timeoutMs === 0) throw new Rejected(message, { code, status, requestId, retryAfterMs });
-    const until =
-      code === OVERLOADED && noEffect ? deadline : Math.min(deadline, this.#failingSince + OVERLOAD_MS);
-    if (now() + retryAfterMs > until - LAST_POLL_MS)
-      throw new WaitTimeout(message, { requestId, retryAfterMs });
-    return retryAfterMs;
+  /** Returns the options of a request whose failure is an outage. `budgetMs` is the length of its window. */
+  #retries(budgetMs: number, started = now()): RetryOptions {
+    const { signal, timeoutMs, cutoff, hasFallback } = this;
+    let patienceMs = timeoutMs === validate.DURATION_MS_MAX ? DEFAULT_WAIT_MS : Infinity;
+    if (timeoutMs === 0) patienceMs = Math.min(this.retryTimeoutMs, budgetMs + LAST_POLL_MS, GRACE_MS);
+    const acquire = { timeoutMs, cutoff, hasFallback, until: started + patienceMs };
+    // The process may have been busy until after the deadline, and the node still needs time to respond.
+    return { budgetMs, until: Math.max(this.#deadline, started + LAST_POLL_MS), signal, acquire };
   }
 
   #read(reply: Reply): LeaseView {
@@ -414,11 +363,11 @@ export class Acquisition {
   }
 
   /** Extends a lease of which little is certain to be left, as after a long poll. */
-  async #confirm({ view, validUntil: until, rateLimit }: Grant): Promise<Grant> {
+  async #confirm({ view, validUntil: until, rateLimit }: Grant, budgetMs: number): Promise<Grant> {
     const left = until - now();
     if (left < (view.expires_in_ms ?? 0) * CONFIRM_BELOW) {
       this.#mayBeExtended = true;
-      const options = { budgetMs: left > 0 ? left / 2 : 1000, signal: this.signal };
+      const options = left > 0 ? { budgetMs: left / 2, signal: this.signal } : this.#retries(budgetMs);
       try {
         until = validUntil(
           await this.cluster.call(leaseCall(view.id, "extend", { ttl_ms: this.ttlMs }), options),
@@ -444,66 +393,22 @@ export class Acquisition {
   /** Releases, in the background, any lease or queue position that this acquire left behind. */
   abandon(): void {
     this.#split?.granted?.abandon();
-    if (this.#split || (this.#lease === undefined && !this.#uncertain)) return;
-    this.#call.failsFast = false;
-    if (this.#isNodeOverloaded && this.#defer()) return;
-    const { abandoning } = this.releases;
-    abandoning.add(this);
-    this.cluster.background(this.#release().finally(() => abandoning.delete(this)));
+    if (this.#split) return;
+    const { cluster, releases, name } = this;
+    const release = (view: LeaseView) => this.#release(view);
+    if (this.#lease) cluster.background(release(this.#lease));
+    else if (this.#uncertain)
+      cluster.background(releases.cleanups.run(name, this.#call, this.#hasGivenKey, release));
   }
 
-  /** Defers a cleanup by key, unless the caller chose the key, which may be in use again by its turn. */
-  #defer(): boolean {
-    if (this.#lease !== undefined || this.#hasGivenKey) return false;
-    const send = () => this.#releaseDeferred();
-    return this.releases.deferred.add({ name: this.name, subject: this.#call.subject, send });
-  }
-
-  /** Repeats the acquire with its key, which is the only way to find a lease whose id never arrived. */
-  async #find(call: Call, options: RetryOptions = {}): Promise<LeaseView> {
-    try {
-      return this.#read(await this.cluster.call(call, { ...options, detached: true }));
-    } catch (error) {
-      if (error instanceof LeaseLost) this.#forget(error);
-      if (this.#lease === undefined) throw error;
-      return this.#lease;
-    }
-  }
-
-  async #release(): Promise<void> {
-    try {
-      const view = this.#lease ?? (await this.#find(this.#call));
-      // A key that the caller chose may be in use again by the time of a late retry.
-      const until = this.#hasGivenKey ? now() + this.cluster.settings.retryTimeoutMs : Infinity;
-      await this.releases.send(this.#unused(view), until, true);
-    } catch (error) {
-      if (error instanceof Unavailable) this.#defer();
-      else if (error instanceof AuthError) this.releases.deferred.warn([this], error.message);
-      // After any other error there is nothing to release.
-      else if (!(error instanceof RateQueueError)) throw error;
-    }
-  }
-
-  /** Makes one attempt, because retries would split the batch. */
-  async #releaseDeferred(): Promise<Outcome> {
-    const { batch, subject } = this.#call;
-    const call = { ...this.#call, batch: batch && { ...batch, group: `deferred ${subject}` } };
-    try {
-      const view = await this.#find(call, { budgetMs: ATTEMPT_MS.max, share: 1 });
-      await this.releases.sendInBackground(this.#unused(view), Infinity, true);
-    } catch (error) {
-      if (error instanceof Unavailable) return "failed";
-      if (error instanceof AuthError) return "denied";
-    }
-    return "done";
-  }
-
-  #unused(view: LeaseView): Release {
+  #release(view: LeaseView): Promise<void> {
     // Another acquire with the caller's key may be using the lease.
     const report = this.#hasGivenKey
       ? { used: zero(this.load) }
       : { unused: true, extended: this.#mayBeExtended };
-    return new Release(this.cluster, view, report);
+    // That key may also be in use again by the time of a late retry.
+    const until = this.#hasGivenKey ? now() + this.cluster.settings.retryTimeoutMs : Infinity;
+    return this.releases.send(new Release(this.cluster, view, report), until, true);
   }
 }
 

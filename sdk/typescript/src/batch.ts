@@ -10,14 +10,14 @@
 import { Buffer } from "node:buffer";
 import { setImmediate } from "node:timers";
 import { now, onAbort, type Signal } from "./time.js";
-import { ALL_BUSY, type Call, type NoReply, type Reply, type Transport } from "./transport.js";
+import { ALL_BUSY, type Call, codeOf, type NoReply, type Reply, type Transport } from "./transport.js";
 import { isObject } from "./validate.js";
 import { IS_WORKERD } from "./workerd.js";
 
 /** The size of a batch. The server accepts a body of 64 KiB. */
 const BATCH_MAX = { items: 256, bytes: 60_000 };
 /** Unfinished requests of one line. Together they leave sockets for other lines. */
-const IN_FLIGHT_MAX = { singles: 16, batches: 4 };
+const IN_FLIGHT_MAX = { singles: 16, batches: 4, cleanups: 1 };
 /** A batch route that was rejected is tried again after this long, in case the gateway was reconfigured. */
 const DISABLED_MS = 600_000;
 
@@ -45,6 +45,7 @@ class Line {
     readonly key: string,
     readonly url: string,
     readonly path: string,
+    readonly batchesMax: number,
   ) {}
 }
 
@@ -70,7 +71,8 @@ export class Batcher {
 
     // A batch has the shortest timeout of its items, so only similar timeouts share one.
     const key = `${url}${batch.path} ${batch.group ?? call.subject} ${Math.clz32(timeoutMs)}`;
-    const line = this.#lines.get(key) ?? new Line(key, url, batch.path);
+    const batchesMax = IN_FLIGHT_MAX[call.pool === "cleanup" ? "cleanups" : "batches"];
+    const line = this.#lines.get(key) ?? new Line(key, url, batch.path, batchesMax);
     this.#lines.set(key, line);
     if (batch.group || line.singles >= IN_FLIGHT_MAX.singles || line.pending.size > 0) {
       batch.encoded ??= encode(Object.assign({}, batch.fields, call.body));
@@ -127,7 +129,7 @@ export class Batcher {
   }
 
   #flush(line: Line): void {
-    while (line.pending.size > 0 && line.batches < IN_FLIGHT_MAX.batches) {
+    while (line.pending.size > 0 && line.batches < line.batchesMax) {
       const chunk = takeChunk(line.pending);
       line.batches++;
       const sending = this.#sendChunk(line, chunk).finally(() => {
@@ -148,10 +150,11 @@ export class Batcher {
   async #sendChunk(line: Line, chunk: Pending[]): Promise<void> {
     const { url, path } = line;
     const results =
-      chunk.length > 1 && !this.#isDisabled(url, path) ? await this.#sendBatch(line, chunk) : [];
+      chunk.length > 1 && !this.#isDisabled(url, path) ? await this.#sendBatch(line, chunk) : undefined;
     const alone: Promise<unknown>[] = [];
-    for (const [index, { call, timeoutMs, signal, resolve }] of chunk.entries()) {
-      const result = results[index];
+    for (const pending of chunk) {
+      const { call, timeoutMs, signal, resolve } = pending;
+      const result = results?.get(pending);
       if (result) resolve(result);
       else if (!signal.aborted) {
         const sent = this.transport.send(
@@ -164,7 +167,7 @@ export class Batcher {
         alone.push(sent);
       }
     }
-    const [first] = results;
+    const [first] = results?.values() ?? [];
     if (first && "failure" in first && first.failure !== "broken") {
       // The others move on to the next node now, instead of waiting for one timeout after another.
       for (const pending of line.pending) pending.resolve(first.failure === "timeout" ? ALL_BUSY : first);
@@ -178,34 +181,46 @@ export class Batcher {
    * Returns the result of each item, or none if they must be sent alone, which is safe because all
    * are idempotent. A transient failure applies to every item. Any other may be specific to batches.
    */
-  async #sendBatch({ url, path }: Line, chunk: Pending[]): Promise<Result[]> {
-    const { subject, isUrgent } = urgentIfPoll((chunk[0] as Pending).call);
-    const call = { method: "POST", path, subject, isUrgent, body: { items: chunk.map(({ item }) => item) } };
+  async #sendBatch({ url, path }: Line, chunk: Pending[]): Promise<Map<Pending, Result> | undefined> {
+    const { subject, pool, batch } = urgentIfPoll((chunk[0] as Pending).call);
+    const call: Call = { method: "POST", path, subject, pool, headers: batch?.headers ?? {} };
+    // Items may be cancelled while the batch waits for a socket.
+    call.onWrite = (timeoutMs) => {
+      const deadlines = chunk.flatMap((each) =>
+        each.signal.aborted ? [] : (each.call.onWrite?.(timeoutMs, 0) ?? []),
+      );
+      chunk = chunk.filter(({ signal }) => !signal.aborted);
+      if (chunk.length === 0) throw new Error("All items of the batch were cancelled");
+      call.body = { items: chunk.map(({ item }) => item) };
+      // Shared polls state no deadline until one has timed out. Only a 503 then tells a lost group from a slow one.
+      const hasDeadline = !batch?.group || chunk.some((each) => each.call.hasTimedOut);
+      return hasDeadline && deadlines.length > 0 ? Math.min(...deadlines) : undefined;
+    };
     const timeoutMs = Math.min(...chunk.map((pending) => pending.timeoutMs));
     const reply = await this.transport.send(url, call, timeoutMs, this.closed).catch(() => undefined);
-    if (!reply) return [];
-    if ("failure" in reply || isTransient(reply.status)) return chunk.map(() => reply);
+    if (!reply) return undefined;
+    if ("failure" in reply || isTransient(reply.status)) return new Map(chunk.map((each) => [each, reply]));
 
     const { status, body } = reply;
     const items: unknown[] = status === 200 && isObject(body) && Array.isArray(body.items) ? body.items : [];
     if (items.length === chunk.length && items.every(hasStatus)) {
-      return items.map((item) => {
+      const results = items.map((item, index): [Pending, Result] => {
         const rateLimit = typeof item.ratelimit === "string" ? item.ratelimit : undefined;
-        return { ...reply, status: item.status, rateLimit, body: item };
+        return [chunk[index] as Pending, { ...reply, status: item.status, rateLimit, body: item }];
       });
+      return new Map(results);
     }
     // A gateway may allow only certain paths.
-    const isFromNode = isObject(body) && typeof body.code === "string";
-    if ([404, 405, 501].includes(status) || (status !== 401 && !isFromNode)) {
+    if ([404, 405, 501].includes(status) || (status !== 401 && !codeOf(body))) {
       this.#disabledUntil.set(url + path, now() + DISABLED_MS);
     }
-    return [];
+    return undefined;
   }
 }
 
 /** Polls keep queue positions alive. They are urgent only while their line bounds them, or they would delay heartbeats. */
 function urgentIfPoll(call: Call): Call {
-  return call.batch?.group ? { ...call, isUrgent: true } : call;
+  return call.pool === "acquire" && call.batch?.group ? { ...call, pool: "urgent" } : call;
 }
 
 function isTransient(status: number): boolean {

@@ -15,7 +15,7 @@ import {
   REQUEST_OPTIONS,
 } from "./fetch.js";
 import { bindSteps } from "./generators.js";
-import { Holder, holders } from "./holder.js";
+import { Holder, holders, installExitHooks } from "./holder.js";
 import { type Installation, install } from "./install.js";
 import { Lease } from "./lease.js";
 import { LongPolls } from "./polls.js";
@@ -27,7 +27,7 @@ import { ResourceCache } from "./resource-cache.js";
 import { Resources } from "./resources.js";
 import { Settings } from "./settings.js";
 import { Templates } from "./templates.js";
-import { Cancellation, onAbort } from "./time.js";
+import { Cancellation } from "./time.js";
 import type {
   AcquireOptions,
   ClientOptions,
@@ -184,12 +184,12 @@ export class RateQueue implements AsyncDisposable {
     await Promise.allSettled(this.#pending.values());
     for (const holder of holders) if (holder.cluster === this.#cluster) holder.revoke();
     this.#releases.retries.tryLast();
-    this.#releases.deferred.close();
+    this.#releases.cleanups.retries.tryLast();
     // A release gets the time for which its caller would have waited, too.
     const extraMs = this.#cluster.settings.backgroundRelease ? BUDGET_MS : 0;
     await this.#cluster.close(CLOSE_MS + extraMs, this.#closed);
     this.#releases.retries.giveUp(this.#closed.message);
-    this.#releases.deferred.giveUp(this.#closed.message);
+    this.#releases.cleanups.giveUp(this.#closed.message);
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -236,6 +236,7 @@ export class RateQueue implements AsyncDisposable {
       options.retryTimeoutMs ?? settings.retryTimeoutMs,
       1,
     );
+    installExitHooks();
     const cancel = new Cancellation();
     const acquisition = new Acquisition(
       this.#cluster,
@@ -243,13 +244,14 @@ export class RateQueue implements AsyncDisposable {
       IS_WORKERD ? new LongPolls() : this.#polls,
       resource,
       options,
+      retryTimeoutMs,
       cancel,
     );
-    const unsubscribe = options.signal && onAbort(options.signal, () => cancel.abort(options.signal?.reason));
+    const unsubscribe = acquisition.cutoff.watch(cancel, options.signal);
     const grant =
       choice === "deny"
         ? acquisition.run(retryTimeoutMs, HOLD_MS.max)
-        : this.#fallback.acquire(acquisition, choice, retryTimeoutMs, estimateBehind(options.load));
+        : this.#fallback.acquire(acquisition, choice, estimateBehind(options.load));
     this.#pending.set(cancel, grant);
     try {
       return new Holder(this.#releases, await grant, acquisition.ttlMs);
@@ -258,7 +260,7 @@ export class RateQueue implements AsyncDisposable {
       throw error;
     } finally {
       this.#pending.delete(cancel);
-      unsubscribe?.();
+      unsubscribe();
     }
   }
 }

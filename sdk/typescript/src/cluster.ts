@@ -3,17 +3,13 @@
  *
  * A request keeps one idempotency key. After a connection failure, a 5xx or `too-many-requests` it
  * goes to the next node, with exponential backoff and jitter. Once one attempt may have taken
- * effect, the whole request may have. At an overloaded node, an attempt may get all of the time that
- * is left.
- *
- * An attempt costs the budget at most its timeout, and a backoff at most its delay. Any more time was
- * spent in this process, waiting for a socket or behind a busy event loop, and says nothing about the
- * cluster.
+ * effect, the whole request may have. `window.ts` decides when the retries end.
  */
 
 import { randomUUID } from "node:crypto";
 import { Batcher } from "./batch.js";
-import { Blocked, messageOf, type RateQueueError, Unavailable } from "./errors.js";
+import type { Cutoff } from "./cutoff.js";
+import { messageOf, type RateQueueError, Unavailable } from "./errors.js";
 import { Nodes } from "./nodes.js";
 import { Outages } from "./outages.js";
 import { Placements } from "./placements.js";
@@ -22,20 +18,18 @@ import { Recent } from "./recent.js";
 import { errorOf, OVERLOADED, retryAfterOf } from "./replies.js";
 import type { Settings } from "./settings.js";
 import { Cancellation, now, type Signal, sleep } from "./time.js";
-import { type Call, type NoReply, type Reply, Transport } from "./transport.js";
+import { type Call, codeOf, type NoReply, type Reply, Transport } from "./transport.js";
 import { checkResource, isObject } from "./validate.js";
+import { RetryWindow } from "./window.js";
 import { outliveRequest } from "./workerd.js";
 
-export const BACKOFF_MS = { min: 20, max: 1000 };
+const BACKOFF_MS = { min: 20, max: 1000 };
 /** Bounds of one attempt, beyond its long poll. It gets `fair` unless less time is left. */
 export const ATTEMPT_MS = { min: 50, fair: 200, last: 1000, max: 4000 };
-/** A cancelled attempt that was overdue by this much counts against its node. */
+/** The largest random addition to a node's `retry_after_ms`, as a fraction of it. */
+const JITTER = 0.25;
+/** A cancelled attempt that was overdue by this much counts against a node that was silent meanwhile. */
 const HUNG_MS = 500;
-/**
- * The client's own delays that extend a request's deadline. The maximum keeps its retries within the
- * 60 s for which the server retains an idempotency key.
- */
-const DELAY_MS = { min: 100, max: 30_000 };
 /** Warnings that are remembered. Further ones keep an interval, because each tenant may have its own. */
 const WARNED_MAX = 1024;
 const WARNING_INTERVAL_MS = 1000;
@@ -54,8 +48,15 @@ export interface Attempt {
 }
 
 export interface RetryOptions {
-  /** True for a caller's acquire, but not for its cleanup. */
-  isAcquire?: boolean;
+  /** Set for an acquire, which is rejected instead of failing while the nodes work. */
+  acquire?: {
+    timeoutMs: number;
+    cutoff: Cutoff;
+    /** The end of its retries at nodes that work. */
+    until: number;
+    /** Makes a failed attempt start a check of all nodes, which the outage mode needs. */
+    hasFallback: boolean;
+  };
   /** The first attempt, if the caller has made it with `start`. */
   first?: Attempt | undefined;
   /** Time for all attempts, not counting the long poll. Default: the client's retry timeout. */
@@ -67,12 +68,8 @@ export interface RetryOptions {
   signal?: Signal | undefined;
   /** Lets the process exit between attempts. */
   detached?: boolean;
-  /** Makes a failed attempt start a check of all nodes, which the outage mode needs. */
-  hasFallback?: boolean;
-  /** Called for each failed attempt that may have taken effect. */
-  onUncertain?: () => void;
-  /** Called with the delay that a `too-many-requests` asks for. */
-  onOverloaded?: (retryAfterMs: number) => void;
+  /** Called after each attempt that is retryable. */
+  onFailure?: (error: Unavailable) => void;
 }
 
 /** A long poll was interrupted. Load balancers do that, so it does not count against the node. */
@@ -90,8 +87,8 @@ export class Cluster {
   readonly probes: Probes;
   readonly outages: Outages;
   readonly placements = new Placements();
-  /** The time at which a node last decided an acquire, by resource or pool. */
-  readonly servedAt = new Recent<number>();
+  /** Aborted, and replaced, by each `too-many-requests`. */
+  nextOverload = new Cancellation();
   readonly closed = new Cancellation();
   readonly #transport: Transport;
   readonly #batcher: Batcher;
@@ -101,81 +98,67 @@ export class Cluster {
 
   constructor(readonly settings: Settings) {
     this.nodes = new Nodes(settings.urls);
-    this.#transport = new Transport(settings, this.nodes);
+    this.#transport = new Transport(settings);
     this.probes = new Probes(this.nodes, this.#transport, this.closed);
     this.outages = new Outages(this.nodes);
     this.#batcher = new Batcher(this.#transport, this.closed);
   }
 
-  /** Returns the first successful response. Throws the server's error, `PollInterrupted` or `Unavailable`. */
+  /**
+   * Returns the first successful response. Throws the server's error, `PollInterrupted`, `Unavailable`, or
+   * the rejection of an acquire.
+   */
   async call(call: Call, options: RetryOptions = {}): Promise<Reply> {
-    const { budgetMs = this.settings.retryTimeoutMs, share } = options;
-    let { until = Infinity, first } = options;
+    const { budgetMs = this.settings.retryTimeoutMs, until = Infinity, share, acquire } = options;
     const signal = options.signal ?? this.closed;
     const failures = new Failures(this.nodes.urls);
-    let deadline = Math.min((first?.sentAt ?? now()) + (call.holdMs ?? 0) + budgetMs, until);
-    let left = budgetMs;
-    let delayLeft = DELAY_MS.max;
-    const allowForDelay = (expectedEnd: number) => {
-      const late = Math.min(now() - expectedEnd, delayLeft);
-      if (late > DELAY_MS.min)
-        [deadline, until, delayLeft] = [deadline + late, until + late, delayLeft - late];
-    };
+    let { first } = options;
+    const start = (first?.sentAt ?? now()) + (call.holdMs ?? 0);
+    const window = new RetryWindow(start, budgetMs, until, acquire?.until);
 
-    for (;;) {
+    for (let leftMs = budgetMs; ; first = undefined) {
       const holdMs = call.holdMs ?? 0;
-      // Extends and long polls keep their shares, because a lease or a queue position depends on them.
-      const mayWait = !first && !holdMs && share === undefined;
-      const isPatient = mayWait && this.nodes.deservesPatience(this.nodes.first(call.subject));
-      const allowed = attemptMs(left, isPatient ? 1 : share);
+      const allowed = attemptMs(leftMs, share);
       // A rushed last attempt could time out and turn a certain "no effect" into an unknown outcome.
       const isRushed = allowed <= ATTEMPT_MS.fair && failures.wereRejections;
       const limit = holdMs + (isRushed ? ATTEMPT_MS.last : allowed);
-      const attempt = first ?? this.start(call, Math.min(limit, until - now()), signal);
-      first = undefined;
+      const attempt = first ?? this.start(call, Math.min(limit, window.limitMs), signal);
       const { url, sentAt, timeoutMs } = attempt;
       const reply = await this.#complete(attempt, call, signal);
+      if ("status" in reply) this.recordReply(call, reply);
+      if ("status" in reply && reply.status < 300) return reply;
 
-      const isLate =
-        "failure" in reply ? reply.failure === "timeout" : isPatient && now() - reply.sentAt > timeoutMs / 2;
-      if (isLate) this.nodes.overload.recordLate(url);
-      else if (options.isAcquire && isDecision(reply)) this.nodes.overload.recordTimely(url);
+      const error = retryable(attempt, reply, holdMs);
+      const timedOut = "failure" in reply && reply.timedOut === true;
+      this.nodes.skip(call.subject, url, failures.untried);
+      if ("failure" in reply) this.nodes.silent(url);
+      if (acquire?.hasFallback && error.code === undefined) this.probes.checkAll(timedOut);
+      // The lease may be granted by now, which the next node reports at once without a long poll.
+      if (holdMs && now() - sentAt >= holdMs) call = { ...call, holdMs: 0 };
+      if (timedOut) call = { ...call, hasTimedOut: true };
 
-      let error: Unavailable;
-      if ("failure" in reply) {
-        if (holdMs && reply.failure === "broken") throw new PollInterrupted(url, now() - sentAt);
-        error = connectionError(url, reply);
-        this.nodes.skip(call.subject, url, failures.untried);
-        this.nodes.silent(url);
-        // The lease may be granted by now, which the next node reports at once without a long poll.
-        if (holdMs && !error.noEffect) call = { ...call, holdMs: 0 };
-      } else {
-        this.recordReply(call, reply);
-        if (reply.status < 300) return reply;
-        const rejection = errorOf(reply);
-        if (!(rejection instanceof Unavailable)) throw rejection;
-        if (holdMs && rejection.code === undefined) throw new PollInterrupted(url, now() - sentAt);
-        error = rejection;
-        this.nodes.skip(call.subject, url, failures.untried);
-      }
-      if (options.hasFallback && error.code === undefined) this.probes.checkAll();
-      if (!error.noEffect) options.onUncertain?.();
-      const rushed =
-        "failure" in reply && reply.failure === "timeout" && timeoutMs <= holdMs + ATTEMPT_MS.fair;
-      const backoffMs = failures.add(url, error, rushed);
+      const rushed = timedOut && timeoutMs <= holdMs + ATTEMPT_MS.fair;
       const requiredMs = error.code === OVERLOADED && "status" in reply ? (retryAfterOf(reply) ?? 0) : 0;
+      let wantedMs = requiredMs * (1 + JITTER * Math.random()) + failures.add(url, error, rushed);
+      options.onFailure?.(error);
+      // The rounds of retries must end on time, so that the process can exit between them.
+      const expectedEnd = options.detached ? Infinity : sentAt + timeoutMs;
+      const respondedAt = () => (timedOut ? this.#transport.respondedSince(url, sentAt) : undefined);
+      if (error.code === OVERLOADED) window.recordRejection(expectedEnd, wantedMs);
+      // At a slow node, the timeout was pause enough, and a backoff could use up the new window.
+      else if (!window.recordFailure(expectedEnd, rushed, respondedAt)) wantedMs = 0;
 
-      if (error.code === OVERLOADED) options.onOverloaded?.(requiredMs);
-      allowForDelay(sentAt + timeoutMs);
-      deadline = Math.min(deadline, now() + left);
-      const spare = deadline - now() - ATTEMPT_MS.min;
-      if (spare <= requiredMs) throw failures.toError(call);
-      const pauseMs = Math.min(requiredMs + backoffMs, spare);
-      left = deadline - now() - pauseMs;
+      const spareMs = window.leftMs - ATTEMPT_MS.min;
+      const isOver = spareMs <= requiredMs;
+      if (acquire && (isOver ? !window.isOutage : acquire.cutoff.leftMs <= requiredMs))
+        throw acquire.cutoff.rejection(failures.toError(call), requiredMs, acquire.timeoutMs);
+      if (isOver) throw failures.toError(call);
+      const pauseMs = Math.min(wantedMs, spareMs);
+      leftMs = window.leftMs - pauseMs;
       if (pauseMs > 0) {
         const wakeAt = now() + pauseMs;
         await sleep(pauseMs, signal, options.detached);
-        allowForDelay(wakeAt);
+        window.allowForDelay(wakeAt);
       }
     }
   }
@@ -201,19 +184,21 @@ export class Cluster {
       if (apiKey.value === attempt.key && ca.value === attempt.ca) return reply;
       return await this.#batcher.send(url, call, timeoutMs, signal);
     } catch (error) {
-      if (now() - sentAt >= (call.holdMs ?? 0) + HUNG_MS) {
-        this.nodes.silent(url);
-        this.nodes.overload.recordLate(url);
-      }
+      const isOverdue = now() - sentAt >= (call.holdMs ?? 0) + HUNG_MS;
+      if (isOverdue && !this.#transport.respondedSince(url, now() - HUNG_MS)) this.nodes.silent(url);
       throw error;
     }
   }
 
-  /** Learns the leader from a response, and logs its warnings. */
+  /** Learns the leader and any overload from a response, and logs its warnings. */
   recordReply({ subject }: Call, reply: Reply): void {
+    const code = codeOf(reply.body);
     // A gateway's error is no sign of the node behind it.
-    if (reply.status < 500 || errorOf(reply).code !== undefined)
-      this.nodes.responded(reply.url, reply.sentAt);
+    if (reply.status < 500 || code !== undefined) this.nodes.responded(reply.url, reply.sentAt);
+    if (code === OVERLOADED) {
+      this.nextOverload.abort(code);
+      this.nextOverload = new Cancellation();
+    }
     this.nodes.prefer(subject, reply.leader, reply.sentAt);
     if (reply.status < 300) this.logWarnings(reply.body);
     this.probes.afterReply(reply.leader);
@@ -310,6 +295,15 @@ class Failures {
   }
 }
 
+/** Returns the error of an attempt that may be retried, and throws any other. */
+function retryable({ url, sentAt }: Attempt, reply: Reply | NoReply, holdMs: number): Unavailable {
+  const error = "failure" in reply ? connectionError(url, reply) : errorOf(reply);
+  if (!(error instanceof Unavailable)) throw error;
+  const isInterrupted = "failure" in reply ? reply.failure === "broken" : error.code === undefined;
+  if (holdMs && isInterrupted) throw new PollInterrupted(url, now() - sentAt);
+  return error;
+}
+
 function connectionError(url: string, { failure, reason }: NoReply): Unavailable {
   const message = {
     connect: `Cannot connect to ${url}: ${reason}`,
@@ -337,18 +331,10 @@ function keyFor(method: string): Record<string, string> {
 export function leaseCall(id: string, action: "extend" | "release", body: object): Call {
   const path = `/v1/leases/${encodeURIComponent(id)}/${action}`;
   const batch = action === "release" ? { path: RELEASE_BATCH, fields: { id } } : undefined;
-  return { method: "POST", path, subject: leaseSubject(id), body, isUrgent: true, batch };
+  return { method: "POST", path, subject: leaseSubject(id), body, pool: "urgent", batch };
 }
 
 /** A lease id is `GROUP.TEXT`. */
 export function leaseSubject(id: string): string {
   return `group ${id.slice(0, id.lastIndexOf("."))}`;
-}
-
-/** Returns true for a grant, a queue position or a rejection by a limit. */
-function isDecision(reply: Reply | NoReply): boolean {
-  if ("failure" in reply) return false;
-  if (reply.status < 300) return true;
-  const error = errorOf(reply);
-  return error.budget !== undefined || (error instanceof Blocked && error.code !== OVERLOADED);
 }

@@ -7,7 +7,7 @@
 
 import { Recent } from "./recent.js";
 import type { ResourceCache } from "./resource-cache.js";
-import { after, now, onAbort } from "./time.js";
+import { after, now, onAbort, type Signal } from "./time.js";
 import { IS_WORKERD } from "./workerd.js";
 
 /** The longest wait for the acquire that creates an instance. If it takes longer it is queued, so that exists. */
@@ -21,7 +21,7 @@ export class ColdStarts {
   constructor(private readonly cache: ResourceCache) {}
 
   /** Calls `acquire` once the resources are known, or cannot be read. */
-  async run<T>(resources: string[], signal: AbortSignal | undefined, acquire: () => Promise<T>): Promise<T> {
+  async run<T>(resources: string[], signal: Signal, acquire: () => Promise<T>): Promise<T> {
     if (IS_WORKERD) return abortable(this.#read(resources), signal).then(acquire);
     const key = resources.join(" ");
     const running = this.#starts.get(key);
@@ -54,10 +54,10 @@ export class ColdStarts {
 
 function ignore(): void {}
 
-function abortable(wait: Promise<unknown>, signal: AbortSignal | undefined): Promise<void> {
+function abortable(wait: Promise<unknown>, signal: Signal): Promise<void> {
   return new Promise((resolve, reject) => {
-    signal?.throwIfAborted();
-    const unsubscribe = onAbort(signal, () => reject(signal?.reason));
+    signal.throwIfAborted();
+    const unsubscribe = onAbort(signal, () => reject(signal.reason));
     void wait.finally(unsubscribe).then(() => resolve(), reject);
   });
 }

@@ -12,7 +12,7 @@ import { now, sleep } from "./time.js";
 import type { Limit, Load, OnUnavailable, Resource, Stats } from "./types.js";
 import { allowedWaitMs } from "./waits.js";
 
-/** The fallback applies after this long without a response. */
+/** The fallback applies once every attempt has failed for this long. */
 const FALLBACK_AFTER_MS = 3000;
 
 type Choice = Exclude<OnUnavailable, "deny">;
@@ -31,13 +31,8 @@ export class Fallback {
   }
 
   /** `localLoad` omits a reservation, which a local limiter would never refund. */
-  async acquire(
-    acquisition: Acquisition,
-    choice: Choice,
-    retryTimeoutMs: number,
-    localLoad = acquisition.load,
-  ): Promise<Grant> {
-    const { name } = acquisition;
+  async acquire(acquisition: Acquisition, choice: Choice, localLoad = acquisition.load): Promise<Grant> {
+    const { name, retryTimeoutMs } = acquisition;
     const { outages, probes } = this.cluster;
     acquisition.hasFallback = true;
     for (;;) {

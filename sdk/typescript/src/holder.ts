@@ -10,9 +10,9 @@ import { type Grant, validUntil } from "./acquire.js";
 import { type Cluster, leaseCall } from "./cluster.js";
 import { LeaseLost } from "./errors.js";
 import { nameOf, type Owner, Release } from "./release.js";
-import { billsInFlight, type Releases } from "./releases.js";
+import type { Releases } from "./releases.js";
 import type { Report } from "./reports.js";
-import { retrying } from "./retries.js";
+import { reportedAtExit, retrying } from "./retries.js";
 import { after, Cancellation, now, type Signal } from "./time.js";
 import { IS_WORKERD } from "./workerd.js";
 
@@ -26,14 +26,15 @@ const SWEEP = { ms: 250, validMsMin: 5000 };
 export const holders = new Set<Holder>();
 let hasExitHooks = false;
 
-function installExitHooks(): void {
+export function installExitHooks(): void {
+  if (hasExitHooks) return;
   hasExitHooks = true;
   process.on("beforeExit", () => {
     for (const retries of retrying) retries.tryLast();
     for (const holder of holders) void holder.end();
   });
   process.on("exit", () => {
-    for (const each of [...billsInFlight, ...retrying]) each.giveUp("the process is exiting");
+    for (const each of [...reportedAtExit, ...retrying]) each.giveUp("the process is exiting");
   });
 }
 
@@ -81,7 +82,6 @@ export class Holder implements Owner {
       if (this.#heldAt >= Holder.#sweepAt) Holder.#planSweep();
       Holder.#unscheduled.add(this);
     }
-    if (!hasExitHooks) installExitHooks();
   }
 
   static #planSweep(): void {

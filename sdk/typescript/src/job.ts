@@ -1,7 +1,9 @@
 /** One request of the application: acquires its lease, and sends it. */
 
 import type { AsyncLocalStorage } from "node:async_hooks";
+import type { PoolOptions } from "./acquire.js";
 import type { Cluster } from "./cluster.js";
+import { Cutoff } from "./cutoff.js";
 import { ConfigurationError, LoadTooLarge } from "./errors.js";
 import type { Candidate, Estimator } from "./estimator.js";
 import { Exchange } from "./exchange.js";
@@ -12,8 +14,9 @@ import { estimateBehind } from "./providers/maximum.js";
 import { BILLING } from "./providers/profile.js";
 import type { Recent } from "./recent.js";
 import type { ResourceCache } from "./resource-cache.js";
-import { now } from "./time.js";
+import { Cancellation, now } from "./time.js";
 import type { AcquireOptions, Load, RequestOptions, Target } from "./types.js";
+import { checkTimeout } from "./validate.js";
 
 /** An estimate can exceed a limit on its input, on its output and on their sum. */
 const LOWERINGS_MAX = 3;
@@ -74,9 +77,9 @@ export function run(
 /** Acquires a lease, unless the resource has nothing but the provider's quotas. */
 function acquireIfCounted(context: Context, route: Route, options: AcquireOptions) {
   const { cache } = context;
-  return whenRead(context, [route], options, async () => {
+  return whenRead(context, [route], options, async (timed) => {
     const view = cache.known(route.resource);
-    if (!hasOnlyProviderQuotas(view)) return acquire(context, [route], options);
+    if (!hasOnlyProviderQuotas(view)) return acquire(context, [route], timed);
     // A budget may have been added since.
     void cache.refresh(route.resource);
     return undefined;
@@ -99,22 +102,27 @@ export function exchangeOf(
 export async function acquire(context: Context, routes: Route[], options: AcquireOptions): Promise<Granted> {
   if (options.load !== undefined || !context.estimator.mayReserve(routes))
     return acquireEstimate(context, routes, options);
-  return whenRead(context, routes, options, () => acquireMaximum(context, routes, options));
+  return whenRead(context, routes, options, (timed) => acquireMaximum(context, routes, timed));
 }
 
-/** Calls `start` once the resources are known, or cannot be read. */
-function whenRead<T>(
+/** Calls `start` once the resources are known, or cannot be read. Under overload, the read counts against the timeout. */
+async function whenRead<T>(
   { estimator, cache, cluster }: Context,
   routes: Route[],
-  { signal }: AcquireOptions,
-  start: () => Promise<T>,
+  options: PoolOptions,
+  start: (options: PoolOptions) => Promise<T>,
 ): Promise<T> {
   const resources = resourcesOf(routes);
   // A pool across regions does not wait for the reads of the regions that it only overflows into.
   const first = resources.length === 1 ? resources : cluster.placements.firstMembers(resources);
-  return first.every((name) => cache.known(name))
-    ? start()
-    : estimator.coldStarts.run(resources, signal, start);
+  if (first.every((name) => cache.known(name))) return start(options);
+  const { cutoff = new Cutoff(resources.join(", "), checkTimeout(options.timeoutMs), cluster.nextOverload) } =
+    options;
+  const cancel = new Cancellation();
+  const unsubscribe = cutoff.watch(cancel, options.signal);
+  return estimator.coldStarts
+    .run(resources, cancel, () => start({ ...options, cutoff }))
+    .finally(unsubscribe);
 }
 
 function resourcesOf(routes: Route[]): string[] {

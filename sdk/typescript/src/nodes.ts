@@ -1,11 +1,8 @@
-import { Overload, SILENT_MS } from "./overload.js";
 import { Recent } from "./recent.js";
 import { now } from "./time.js";
 
 /** A suspect node is probed this often while responses name it as the leader. */
 const SUSPECT_PROBE_MS = 2000;
-/** The shortest time between two checks of all nodes. */
-const CHECK_MS = 2000;
 /** After a failover, the first URLs are probed this often. They may be in a nearer region. */
 const FAILBACK_MS = 20_000;
 
@@ -20,14 +17,10 @@ const FAILBACK_MS = 20_000;
  * *unreachable*, and comes last.
  */
 export class Nodes {
-  readonly overload = new Overload();
   readonly #leaders = new Recent<string>();
   readonly #suspects = new Map<string, { failedAt: number; probeAt: number }>();
   readonly #reachedAt = new Map<string, number>();
-  /** Unlike `#reachedAt`, this leaves out health checks, which a node that hangs may still pass. */
-  readonly #respondedAt = new Map<string, number>();
   readonly #unreachableAt = new Map<string, number>();
-  #checkAt = -Infinity;
   #default: string;
   /** The time of the next probe, from a failover until the first URL works again. */
   #probeAt: number | undefined;
@@ -51,19 +44,7 @@ export class Nodes {
   /** Records a response. Only a request that was sent after the node's last failure shows a recovery. */
   responded(url: string, sentAt: number): void {
     this.reachable(url);
-    this.#respondedAt.set(url, now());
     if (sentAt >= (this.#suspects.get(url)?.failedAt ?? Infinity)) this.#suspects.delete(url);
-  }
-
-  /** Returns true if a node is overloaded and still responds, so its timeouts are no sign of dead sockets. */
-  isSlow(url: string): boolean {
-    return this.overload.applies(url) && now() < (this.#respondedAt.get(url) ?? -Infinity) + SILENT_MS;
-  }
-
-  /** Returns true if a node is overloaded, and an attempt need not leave time for another. */
-  deservesPatience(url: string): boolean {
-    if (!this.overload.isMostlyLate(url)) return false;
-    return this.urls.length === 1 ? this.overload.applies(url) : this.isSlow(url);
   }
 
   reachable(url: string): void {
@@ -108,13 +89,6 @@ export class Nodes {
     if (!suspect || now() < suspect.probeAt) return undefined;
     suspect.probeAt = now() + SUSPECT_PROBE_MS;
     return url;
-  }
-
-  /** Returns true if all nodes may be checked again. */
-  claimCheck(): boolean {
-    if (now() < this.#checkAt) return false;
-    this.#checkAt = now() + CHECK_MS;
-    return true;
   }
 
   /** Returns true if a probe is due, and then schedules the next one. */

@@ -2,21 +2,25 @@
  * The probes of nodes, which no request waits for. Requests start them, so an idle client sends none.
  *
  * `/readyz` decides whether the client returns to a node. `/healthz` decides whether a node is
- * reachable at all. The timeout of an acquire cannot show that, because a healthy node is silent too
- * while it waits for a lost region.
+ * reachable at all. The timeout of an acquire cannot show that, because a slow node is silent too.
  */
 
 import type { Nodes } from "./nodes.js";
 import { now, type Signal } from "./time.js";
-import type { Transport } from "./transport.js";
+import type { Call, Transport } from "./transport.js";
 import { outliveRequest } from "./workerd.js";
 
 /** A health check should end between an acquire's first timeout and its fallback. */
 const TIMEOUT_MS = { ready: 2000, health: 1000 };
+/** The pause between two health checks of a node. After a timeout, an acquire needs a result in its window. */
+const PAUSE_MS = { usual: 2000, afterTimeout: 250 };
 /** The longest extension of a timeout. A measurement may include a pause of the process. */
 const CONNECT_MS_MAX = 5000;
 
 export class Probes {
+  /** The end of each node's last health check. For one in flight, it is the latest possible end. */
+  readonly #checkedAt = new Map<string, number>();
+
   constructor(
     private readonly nodes: Nodes,
     private readonly transport: Transport,
@@ -31,8 +35,11 @@ export class Probes {
   }
 
   /** Starts to check which nodes are reachable, unless that was done recently. */
-  checkAll(): void {
-    if (this.nodes.claimCheck()) for (const url of this.nodes.urls) outliveRequest(this.#checkReachable(url));
+  checkAll(afterTimeout = false): void {
+    const due = now() - (afterTimeout ? PAUSE_MS.afterTimeout : PAUSE_MS.usual);
+    for (const url of this.nodes.urls) {
+      if ((this.#checkedAt.get(url) ?? -Infinity) <= due) outliveRequest(this.#checkReachable(url));
+    }
   }
 
   /** Returns to the first URL whose node is ready. */
@@ -51,13 +58,16 @@ export class Probes {
 
   async #checkReachable(url: string): Promise<void> {
     const sentAt = now();
-    if (passes(await this.status(url, "/healthz", TIMEOUT_MS.health))) this.nodes.reachable(url);
+    this.#checkedAt.set(url, sentAt + TIMEOUT_MS.health + CONNECT_MS_MAX);
+    const status = await this.status(url, "/healthz", TIMEOUT_MS.health);
+    this.#checkedAt.set(url, now());
+    if (passes(status)) this.nodes.reachable(url);
     else this.nodes.unreachable(url, sentAt);
   }
 
   /** Sends a probe on a new connection, because a node may serve its old ones and accept no more. */
   async status(url: string, path: string, limitMs: number): Promise<number | undefined> {
-    const call = { method: "GET", path, subject: "", headers: { connection: "close" }, isProbe: true };
+    const call: Call = { method: "GET", path, subject: "", headers: { connection: "close" }, pool: "probe" };
     // A new connection may be slow while pooled connections work.
     const timeoutMs = limitMs + Math.min(this.transport.connectMs.get(url) ?? 0, CONNECT_MS_MAX);
     // Only the closing of the client rejects a probe.

@@ -1,8 +1,9 @@
 /** The request that ends one lease: its body and its result. */
 
-import { type Cluster, leaseCall } from "./cluster.js";
+import { type Cluster, leaseCall, leaseSubject } from "./cluster.js";
 import { LeaseLost, messageOf, RateQueueError, Unavailable } from "./errors.js";
 import type { Report } from "./reports.js";
+import type { Retryable } from "./retries.js";
 import { now } from "./time.js";
 import type { LeaseView } from "./types.js";
 import { isObject } from "./validate.js";
@@ -23,7 +24,7 @@ export function hasBill({ spend, budgets = {}, over_budget = [] }: LeaseView): b
   return spend !== undefined || Object.keys(budgets).length + over_budget.length > 0;
 }
 
-export class Release {
+export class Release implements Retryable {
   readonly began = now();
   isDone = false;
   /** The cause of the last failure. */
@@ -41,6 +42,14 @@ export class Release {
     else if (view.spend === undefined) report.billed = undefined;
   }
 
+  get subject(): string {
+    return leaseSubject(this.view.id);
+  }
+
+  get hasBill(): boolean {
+    return hasBill(this.view);
+  }
+
   get body(): Report {
     const { report } = this;
     const ageMs = Math.floor(now() - this.began);
@@ -51,7 +60,6 @@ export class Release {
     return rest;
   }
 
-  /** Sends the release for up to `budgetMs`. Resolves to false if no node completed it. Never rejects. */
   async send(budgetMs: number, detached: boolean): Promise<boolean> {
     while (!this.isDone) {
       const { report } = this;

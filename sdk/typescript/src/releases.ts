@@ -11,11 +11,11 @@
  */
 
 import { encode, takeChunk } from "./batch.js";
+import { Cleanups } from "./cleanups.js";
 import { type Cluster, leaseSubject, RELEASE_BATCH } from "./cluster.js";
-import { DeferredCleanups } from "./deferred.js";
-import { hasBill, type Release } from "./release.js";
+import type { Release } from "./release.js";
 import type { ResourceCache } from "./resource-cache.js";
-import { Retries } from "./retries.js";
+import { Retries, reportedAtExit } from "./retries.js";
 import { after, now, sleep } from "./time.js";
 import type { LeaseView } from "./types.js";
 import { isObject } from "./validate.js";
@@ -31,9 +31,6 @@ export const BUDGET_MS = 3000;
 /** Time for which a bill is retried. The server accepts it for that long after an expiry. */
 const BILL_MS = 600_000;
 const FLUSH_POLL_MS = 5;
-
-/** The releases of all clients that have a bill, during their first attempts. */
-export const billsInFlight = new Set<Release>();
 
 interface Pending {
   item: object;
@@ -54,11 +51,9 @@ interface Sender {
 
 export class Releases {
   readonly retries: Retries;
-  readonly deferred: DeferredCleanups;
+  readonly cleanups: Cleanups;
   /** The leases whose release is about to start, and the releases during their first attempts. */
   readonly unfinished = new Set<{ readonly isDone: boolean }>();
-  /** The failed or aborted acquires during the first attempts to find and release their leases. */
-  readonly abandoning = new Set<object>();
   readonly #senders = new Map<string, Sender>();
   #pending = 0;
 
@@ -67,22 +62,22 @@ export class Releases {
     private readonly cache: ResourceCache,
   ) {
     this.retries = new Retries(cluster);
-    this.deferred = new DeferredCleanups(cluster);
+    this.cleanups = new Cleanups(cluster);
   }
 
   /** Sends a release. If no node completes it soon, resolves and leaves it to the retries. */
   async send(release: Release, validUntil: number, detached = false): Promise<void> {
     const began = now();
     const usefulMs = Math.min(this.cluster.settings.retryTimeoutMs, Math.max(validUntil - began, 0) + 1000);
-    if (hasBill(release.view)) billsInFlight.add(release);
+    if (release.hasBill) reportedAtExit.add(release);
     const budgetMs = detached ? usefulMs : Math.min(usefulMs, BUDGET_MS);
     this.unfinished.add(release);
     const isDone = await release.send(budgetMs, detached);
     this.unfinished.delete(release);
-    billsInFlight.delete(release);
+    reportedAtExit.delete(release);
     if (isDone) return;
     // A waiter may have been granted, and charged, since its last poll.
-    const mayHaveBill = hasBill(release.view) || release.view.state !== "held";
+    const mayHaveBill = release.hasBill || release.view.state !== "held";
     const leftMs = Math.min(validUntil - began, BILL_MS);
     if (mayHaveBill) this.retries.add(release, began + BILL_MS);
     else if (Math.max(usefulMs, leftMs) > budgetMs)
@@ -122,17 +117,16 @@ export class Releases {
   /** Waits for the releases that are pending now. Later ones are left out, so that it ends in a busy process too. */
   async flush(timeoutMs: number): Promise<boolean> {
     const until = now() + timeoutMs;
-    // In this order, because a cleanup may be deferred, and then leaves a release.
+    // In this order, because a cleanup may leave a release.
     const stages = [
-      () => whileIn(this.abandoning),
-      () => whileIn(this.deferred.pending),
-      () => [...this.unfinished, ...this.retries.queued].map((release) => () => !release.isDone),
+      () => [...this.cleanups.pending.keys()],
+      () => [...this.unfinished, ...this.retries.queued],
     ];
     for (const stage of stages) {
-      for (const isPending of stage()) {
+      for (const each of stage()) {
         // The timer also keeps the process alive for the retries.
-        while (isPending() && now() < until) await sleep(FLUSH_POLL_MS);
-        if (!isPending()) continue;
+        while (!each.isDone && now() < until) await sleep(FLUSH_POLL_MS);
+        if (each.isDone) continue;
         this.cluster.warn(`flush: releases are still pending after ${timeoutMs} ms.`);
         return false;
       }
@@ -179,7 +173,7 @@ export class Releases {
 
   /** Returns the result of each item, or none. */
   async #sendBatch(subject: string, items: object[]): Promise<unknown[]> {
-    const call = { method: "POST", path: RELEASE_BATCH, subject, body: { items }, isUrgent: true };
+    const call = { method: "POST", path: RELEASE_BATCH, subject, body: { items }, pool: "urgent" } as const;
     const budgetMs = Math.min(BUDGET_MS, this.cluster.settings.retryTimeoutMs);
     const { body } = await this.cluster.call(call, { budgetMs, until: now() + budgetMs });
     return isObject(body) && Array.isArray(body.items) && body.items.length === items.length
@@ -197,9 +191,4 @@ function interval(sender: Sender): Promise<void> {
       resolve();
     };
   });
-}
-
-/** Returns, for each present item of a set, a test of whether it is still there. */
-function whileIn(items: ReadonlySet<object>): (() => boolean)[] {
-  return [...items].map((item) => () => items.has(item));
 }

@@ -6,9 +6,8 @@ import type { LeaseView } from "./types.js";
 import { isObject } from "./validate.js";
 
 export const OVERLOADED = "too-many-requests";
-export const NOT_ENABLED = "feature-not-enabled";
 /** Codes of transient failures that certainly had no effect. */
-const NO_EFFECT = new Set(["no-quorum", NOT_ENABLED, "storage-full", OVERLOADED]);
+const NO_EFFECT = new Set(["no-quorum", "feature-not-enabled", "storage-full", OVERLOADED]);
 
 const CLASSES = new Map<string, typeof errors.RateQueueError>([
   ["limit-exceeded", errors.Rejected],

@@ -94,7 +94,7 @@ export class SplitAcquisition<G extends { view: LeaseView }> {
 
   /** Returns the parts to try although they are down, and the time for each. Throws if the call is over. */
   #lastRound(budgetMs: number): [Part[], number] {
-    const { placements, nodes } = this.cluster;
+    const { placements } = this.cluster;
     const { resources, wholePool } = this.call;
     const keys = this.#parts.map(({ key }) => key);
     const refusals = [...this.#refusals].flatMap(([key, error]) => (keys.includes(key) ? [error] : []));
@@ -107,8 +107,7 @@ export class SplitAcquisition<G extends { view: LeaseView }> {
       throw new Rejected(message, { code: PLACEMENT_DOWN, retryAfterMs: PROBE_MS });
     }
 
-    const isOverloaded = nodes.overload.applies(nodes.first(`resource ${resources[0]}`));
-    let parts = isOverloaded ? this.#parts.slice(0, 1) : this.#parts;
+    let parts = this.#parts;
     const ms = (budgetMs - this.#stalledMs) / parts.length;
     if (ms <= ATTEMPT_MS.fair) parts = parts.filter(({ key }) => !this.#failures.has(key));
     const [error] = this.#failures.values();

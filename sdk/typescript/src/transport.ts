@@ -9,17 +9,19 @@ import * as https from "node:https";
 import { isIP } from "node:net";
 import { VERSION } from "./data.generated.js";
 import { watchLookup } from "./lookup.js";
-import type { Nodes } from "./nodes.js";
 import type { Settings } from "./settings.js";
 import { countdown, now, onAbort, type Signal } from "./time.js";
+import { isObject } from "./validate.js";
 import { IS_WORKERD } from "./workerd.js";
 
 /** Long polls per client. Further waiters poll at intervals, so they need no socket of their own. */
 export const LONG_POLLS_MAX = 128;
-/** Sockets per node. Urgent requests and probes have their own pools, so new acquires cannot delay them. */
-const SOCKETS_MAX = { poll: LONG_POLLS_MAX, urgent: 32, other: 32, probe: 32 };
+/** Sockets per node. Each kind of request has its own pool, so new acquires delay nothing else. */
+const SOCKETS_MAX = { poll: LONG_POLLS_MAX, acquire: 32, urgent: 32, cleanup: 32, probe: 32, other: 32 };
 const RESPONSE_BYTES_MAX = 64 << 20;
 const IDLE_MS = 30_000;
+/** A failure at a node that has responded within this time is no sign of dead sockets. */
+const SILENT_MS = 1000;
 
 const CONNECT_ERROR = /^(ECONNREFUSED|ConnectionRefused|ENOTFOUND|EAI_AGAIN|EMFILE|EADDRNOTAVAIL)$/;
 const TLS_ERROR = /CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER|wrong version number/;
@@ -33,19 +35,24 @@ export interface Call {
   headers?: Record<string, string>;
   /** How long the server may hold the request open. It is sent as `hold_ms` if set. */
   holdMs?: number;
-  /** True if the request ends a lease, or keeps a lease or a queue position alive. */
-  isUrgent?: boolean | undefined;
-  /** True for a probe, during which the process may exit. */
-  isProbe?: boolean;
-  /** True if the request fails unsent once it has waited a whole timeout for a socket to an overloaded node. */
-  failsFast?: boolean;
+  /**
+   * The sockets for a request that is no long poll. An `urgent` one ends a lease, or keeps a lease or a queue
+   * position alive. The process may exit during a `probe`.
+   */
+  pool?: Exclude<keyof typeof SOCKETS_MAX, "poll"> | undefined;
+  /** Runs just before the request is written, and may abort it. Returns its `RateQueue-Deadline-Ms`, if any. */
+  onWrite?: (timeoutMs: number, holdMs: number) => number | undefined;
+  /** True once an attempt has timed out. */
+  hasTimedOut?: boolean;
   /** Set if the request can be an item of a batch. */
   batch?:
     | {
         path: string;
         /** The item's fields besides those of the body. */
         fields: Record<string, unknown>;
-        /** The Raft group of a parked waiter. Its poll shares a batch with those of other resources. */
+        /** The headers of the batch. */
+        headers?: Record<string, string>;
+        /** Replaces the subject. The poll of a parked waiter shares a batch with all of its Raft group. */
         group?: string;
         /** The whole item and its size, which the batcher stores for the next poll. */
         encoded?: { item: Record<string, unknown>; bytes: number };
@@ -69,10 +76,16 @@ export interface NoReply {
   /** `connect` and `tls` mean that the request certainly did not reach the node. */
   failure: "connect" | "tls" | "timeout" | "broken";
   reason: string;
+  /** True if the client stopped waiting, for a response or for a connection. */
+  timedOut?: boolean;
 }
 
 /** The result of a request that waited for its turn behind requests that got no response. */
-export const ALL_BUSY: NoReply = { failure: "connect", reason: "all connections to it are busy" };
+export const ALL_BUSY: NoReply = {
+  failure: "connect",
+  reason: "all connections to it are busy",
+  timedOut: true,
+};
 
 /** The sockets to one node for one kind of request. */
 class Pool {
@@ -137,22 +150,22 @@ export class Transport {
   readonly #pools = new Map<string, Pool>();
   /** The time that the last connection to each URL took to open, including DNS and TLS. */
   readonly connectMs = new Map<string, number>();
+  readonly #respondedAt = new Map<string, number>();
 
-  constructor(
-    private readonly settings: Settings,
-    private readonly nodes: Nodes,
-  ) {}
+  constructor(private readonly settings: Settings) {}
+
+  /** Returns the time of a node's last response below 500, unless that was before `since`. */
+  respondedSince(url: string, since: number): number | undefined {
+    const respondedAt = this.#respondedAt.get(url) ?? -Infinity;
+    return respondedAt >= since ? respondedAt : undefined;
+  }
 
   /** Sends a request. Its timeout starts when it has a socket. Rejects only with the signal's reason. */
   async send(url: string, call: Call, timeoutMs: number, signal: Signal): Promise<Reply | NoReply> {
     const pool = this.#pool(url, call);
-    const since = pool.free > 0 ? undefined : now();
-    if (since === undefined) pool.free--;
+    if (pool.free > 0) pool.free--;
     else if (!(await pool.wait(timeoutMs, signal))) return ALL_BUSY;
     try {
-      // Otherwise the backlog of a surge would outlast it.
-      const isStale = since !== undefined && call.failsFast && now() - since > timeoutMs;
-      if (isStale && this.nodes.overload.applies(url)) return ALL_BUSY;
       return await this.#exchange(pool, call, timeoutMs, signal);
     } finally {
       pool.put();
@@ -161,13 +174,14 @@ export class Transport {
 
   #exchange(pool: Pool, call: Call, timeoutMs: number, signal: Signal): Promise<Reply | NoReply> {
     return new Promise((resolve, reject) => {
+      const deadlineMs = signal.aborted ? undefined : call.onWrite?.(timeoutMs, call.holdMs ?? 0);
       signal.throwIfAborted();
       const sentAt = now();
       // The agent's own timeout does not run while the process is frozen or the machine sleeps.
       if (sentAt - pool.usedAt > IDLE_MS) pool.closeIdle();
       pool.usedAt = sentAt;
-      const request = this.#start(pool, call);
-      if (call.isProbe) request.on("socket", (socket) => socket.unref());
+      const request = this.#start(pool, call, deadlineMs);
+      if (call.pool === "probe") request.on("socket", (socket) => socket.unref());
       if (!request.reusedSocket) this.#measureConnect(pool, request, sentAt);
       const finish = (result: Reply | NoReply) => {
         cancel();
@@ -175,7 +189,7 @@ export class Transport {
         resolve(result);
         if (!("failure" in result) || signal.aborted) return;
         request.destroy();
-        if (this.nodes.isSlow(pool.url)) return;
+        if (this.respondedSince(pool.url, now() - SILENT_MS)) return;
         // The node's other connections are probably dead too, and each would cost an attempt.
         for (const each of this.#pools.values()) if (each.url === pool.url) each.closeIdle();
       };
@@ -183,8 +197,12 @@ export class Transport {
       const cancel = timer(timeoutMs, () =>
         finish(
           request.socket?.connecting
-            ? { failure: "connect", reason: "timed out" }
-            : { failure: "timeout", reason: `no response within ${Math.round(timeoutMs)} ms` },
+            ? { failure: "connect", reason: "timed out", timedOut: true }
+            : {
+                failure: "timeout",
+                reason: `no response within ${Math.round(timeoutMs)} ms`,
+                timedOut: true,
+              },
         ),
       );
       const unsubscribe = onAbort(signal, () => {
@@ -207,8 +225,11 @@ export class Transport {
           const leader = response.headers["ratequeue-leader"]?.toString();
           const rateLimit = response.headers.ratelimit?.toString();
           const body = parseJson(Buffer.concat(chunks).toString());
+          const status = response.statusCode ?? 0;
           pool.responses++;
-          finish({ url: pool.url, status: response.statusCode ?? 0, leader, rateLimit, body, sentAt });
+          // An error without a code is a gateway's.
+          if (status < 300 || (status < 500 && codeOf(body))) this.#respondedAt.set(pool.url, now());
+          finish({ url: pool.url, status, leader, rateLimit, body, sentAt });
         });
       });
     });
@@ -228,7 +249,7 @@ export class Transport {
     });
   }
 
-  #start({ client, agent, host, port, prefix }: Pool, call: Call): http.ClientRequest {
+  #start({ client, agent, host, port, prefix }: Pool, call: Call, deadlineMs?: number): http.ClientRequest {
     const key = this.settings.apiKey.value;
     const ca = this.settings.ca.value;
     const fields = call.holdMs === undefined ? call.body : { ...call.body, hold_ms: call.holdMs };
@@ -244,6 +265,7 @@ export class Transport {
         "content-length": Buffer.byteLength(body),
         "user-agent": `ratequeue-typescript/${VERSION}`,
         ...(key === undefined ? {} : { authorization: `Bearer ${key}` }),
+        ...(deadlineMs === undefined ? {} : { "ratequeue-deadline-ms": Math.ceil(deadlineMs) }),
         ...call.headers,
       },
       ...(client === https && ca !== undefined ? { ca } : {}),
@@ -253,7 +275,7 @@ export class Transport {
   }
 
   #pool(url: string, call: Call): Pool {
-    const kind = call.holdMs ? "poll" : call.isUrgent ? "urgent" : call.isProbe ? "probe" : "other";
+    const kind = call.holdMs ? "poll" : (call.pool ?? "other");
     const name = `${kind} ${url}`;
     const pool = this.#pools.get(name) ?? new Pool(url, IS_WORKERD ? Infinity : SOCKETS_MAX[kind]);
     this.#pools.set(name, pool);
@@ -266,6 +288,11 @@ function classify(error: NodeJS.ErrnoException): NoReply {
   const reason = error.message.trim() || code;
   if (error.syscall === "connect" || CONNECT_ERROR.test(code)) return { failure: "connect", reason };
   return { failure: TLS_ERROR.test(`${code} ${reason}`) ? "tls" : "broken", reason };
+}
+
+/** Returns the error code in the body of a node's response. */
+export function codeOf(body: unknown): string | undefined {
+  return isObject(body) && typeof body.code === "string" ? body.code : undefined;
 }
 
 export function parseJson(text: string): unknown {

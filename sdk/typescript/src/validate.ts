@@ -78,6 +78,11 @@ export function checkLane(lane: Id): string {
   );
 }
 
+/** Returns an acquire's timeout. The largest duration stands for none. */
+export function checkTimeout(value: Duration = Infinity): number {
+  return value === Infinity ? DURATION_MS_MAX : checkDuration("timeoutMs", value, 0);
+}
+
 export function checkInteger(name: string, value: unknown, min = 0, max = LOAD_MAX): number {
   if (typeof value === "number" && Number.isInteger(value) && value >= min && value <= max) return value;
   throw invalid(name, value, `an integer from ${min} to ${max === LOAD_MAX ? "2^53" : max}`);

@@ -155,7 +155,7 @@ test("flush waits for the lease of an aborted acquire", async (t) => {
   assert.deepEqual([await rq.flush({ timeoutMs: "1m" }), await held()], [true, 0]);
 });
 
-test("flush waits for the deferred cleanup of a failed acquire", async (t) => {
+test("flush waits for the retried cleanup of a failed acquire", async (t) => {
   const { held } = await distant(t, "failed");
   let isDown = true;
   const flaky = await gateway(t, url, () => assert.ok(!isDown));

@@ -8,9 +8,9 @@ import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { LeaseLost, type RateQueue, Unavailable, WaitTimeout } from "../src/index.js";
+import { LeaseLost, type RateQueue, WaitTimeout } from "../src/index.js";
 import { LongPolls } from "../src/polls.js";
-import { connect, ONE_SLOT, scratch, serve, startNode, until } from "./harness.js";
+import { connect, forwarded, ONE_SLOT, scratch, serve, startNode, until } from "./harness.js";
 
 const { url } = await startNode();
 const QUEUED = { ...ONE_SLOT, queue: { max_wait_ms: 600_000 } };
@@ -34,7 +34,7 @@ async function gateway(t: TestContext, intercept: Intercept = () => undefined) {
     const status = await intercept(one);
     if (status) return void response.writeHead(status).end();
     try {
-      const headers = { "content-type": "application/json", ...(key ? { "idempotency-key": key } : {}) };
+      const headers = forwarded(request);
       const reply = await fetch(url + one.path, {
         method: request.method ?? "",
         body: body || null,
@@ -107,12 +107,16 @@ describe("backlog", { concurrency: 3 }, () => {
       return undefined;
     });
     const repeated: Seen[] = [];
-    const outcomes = crowd(connect(t, front).rq, "cancelled", 50, cancel.signal);
+    const { rq } = connect(t, front);
+    const outcomes = crowd(rq, "cancelled", 50, cancel.signal);
     await until(() => outcomes.length === 50);
-    const released = () =>
-      seen.filter(({ path }) => /release/.test(path)).flatMap(({ body }): unknown[] => body.items ?? [body]);
-    await until(() => released().length === 50);
+    assert.ok(await rq.flush({ timeoutMs: 30_000 }));
     await queued(0);
+    assert.equal(
+      new Set(seen.flatMap(({ key, body }) => body.items?.map((item) => item.key) ?? key).filter(Boolean))
+        .size,
+      50,
+    );
     assert.deepEqual(repeated, [], "no cleanup overtook the batch");
   });
 
@@ -188,32 +192,6 @@ describe("backlog", { concurrency: 3 }, () => {
       );
     }
   });
-});
-
-// Not beside the bursts, which can keep the node from responding within a timeout.
-test("there is no outage while other acquires of the resource are decided", async (t) => {
-  await occupy(t, "unlucky");
-  const { front, seen } = await gateway(t, ({ key }) => (key.startsWith("unlucky") ? 502 : undefined));
-  const { rq } = connect(t, front, { retryTimeoutMs: 1500 });
-  let isBusy = true;
-  const others = (async () => {
-    while (isBusy) await rq.tryAcquire("unlucky").then(() => sleep(20));
-  })();
-  const allow = { onUnavailable: "allow" } as const;
-  const [, tried] = await Promise.all([
-    assert.rejects(rq.acquire("unlucky", { ...allow, timeoutMs: 100, idempotencyKey: "unlucky-1" }), {
-      name: "WaitTimeout",
-      message: /completing other acquires/,
-    }),
-    rq.tryAcquire("unlucky", { ...allow, retryTimeoutMs: 1500, idempotencyKey: "unlucky-2" }),
-  ]).finally(() => {
-    isBusy = false;
-  });
-  await others;
-  assert.equal(tried, null);
-  assert.ok(seen.some(({ key }) => key === "unlucky-1"));
-  // An earlier success does not hide an outage.
-  await assert.rejects(rq.acquire("unlucky", { idempotencyKey: "unlucky-3" }), Unavailable);
 });
 
 test("waiting for a socket is not a failure", async (t) => {

@@ -65,7 +65,7 @@ test("slow new connections do not turn a lost region into an outage of all names
   });
   const node = await serve(t, ({ url }, response) => {
     if (url === "/healthz") checks++;
-    if (!url?.includes("/far/")) response.end("{}");
+    response.writeHead(url?.includes("/far/") ? 504 : 200).end("{}");
   });
   const options = { onUnavailable: "allow", retryTimeoutMs: 60_000 } as const;
   const { rq, warnings } = connect(t, node.replace("127.0.0.1", "localhost"), options);

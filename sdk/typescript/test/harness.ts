@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { type ChildProcess, execFileSync, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { createServer, type RequestListener } from "node:http";
+import { createServer, type IncomingMessage, type RequestListener } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
@@ -138,12 +138,17 @@ export async function serve(t: TestContext, listener: RequestListener): Promise<
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
+/** Returns the headers of a client's request that a gateway passes on to a node. */
+export function forwarded({ headers }: IncomingMessage): Record<string, string> {
+  const names = ["content-type", "idempotency-key", "ratequeue-deadline-ms", "ratequeue-cancel"];
+  return Object.fromEntries(names.flatMap((name) => (headers[name] ? [[name, `${headers[name]}`]] : [])));
+}
+
 /** Serves a gateway to a node, which awaits `before` for each request. Returns its URL. */
 export function gateway(t: TestContext, node: string, before: (path: string) => unknown): Promise<string> {
   return serve(t, async (request, response) => {
     const { method = "", url: path = "" } = request;
-    const key = request.headers["idempotency-key"]?.toString();
-    const headers = { "content-type": "application/json", ...(key && { "idempotency-key": key }) };
+    const headers = forwarded(request);
     try {
       const body = (await text(request)) || null;
       await before(path);

@@ -2,13 +2,14 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { createServer, type ServerResponse } from "node:http";
+import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { json } from "node:stream/consumers";
 import { describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { RateQueueError, Unavailable, WaitTimeout } from "../src/index.js";
 import { conformance, connect, stagger, until } from "./harness.js";
+import { playReply } from "./scripted.js";
 
 type Name = "a" | "b" | "c";
 type Row = Partial<Record<Name, Record<string, string[]>>> & {
@@ -43,34 +44,11 @@ class Nodes {
       this.seen.push({ node, kind, identity, over: this.over });
       const script = this.over && kind === "acquire" ? undefined : this.row[node]?.[kind];
       const healthy = kind === "release" ? "200 released" : "200 held";
-      await this.#play(script?.[nth] ?? script?.at(-1) ?? healthy, response);
+      await playReply(script?.[nth] ?? script?.at(-1) ?? healthy, response, this.row.ttl_ms);
     });
     await once(server.listen(0, host), "listening");
     t.after(() => server.close().closeAllConnections());
     return `http://${host}:${(server.address() as AddressInfo).port}`;
-  }
-
-  async #play(script: string, response: ServerResponse): Promise<unknown> {
-    const [, delay, reply = ""] = /^(?:after (\d+): )?(.*)$/.exec(script) ?? [];
-    if (delay) await sleep(Number(delay));
-    const { socket } = response;
-    if (reply === "hang") return;
-    if (reply === "reset") return socket?.resetAndDestroy();
-    if (reply === "cut") return socket?.end();
-    if (reply === "cut-head") return socket?.end("HTTP/1.1 200 OK\r\ncontent-le");
-    if (reply === "cut-body") return socket?.end('HTTP/1.1 200 OK\r\ncontent-length: 500\r\n\r\n{"id":');
-
-    const [status, state = ""] = reply.split(" ");
-    const lease = { id: "g.1", resource: "r", state, added_later: true };
-    const bodies: Record<string, string> = {
-      held: JSON.stringify({ ...lease, fencing_token: 7, expires_in_ms: this.row.ttl_ms ?? 60_000 }),
-      waiting: JSON.stringify({ ...lease, position: 1, retry_after_ms: 50 }),
-      released: JSON.stringify(lease),
-      html: "<html>no node</html>",
-      empty: "",
-    };
-    response.writeHead(Number(status), { location: "/elsewhere" });
-    return response.end(bodies[state] ?? JSON.stringify({ code: state, detail: "as scripted" }));
   }
 }
 

@@ -24,6 +24,7 @@ interface Step {
   answer?: { status: number; body: unknown; headers?: Record<string, string | { url: string }> };
   delay_ms?: number;
   repeat?: boolean;
+  new_key?: boolean;
 }
 interface Call {
   resource: string;
@@ -82,6 +83,7 @@ function matches({ at, request: want }: Step, node: string, request: IncomingMes
 async function serve(t: TestContext, { nodes, down, steps }: Scenario, host: string) {
   const urls: Record<string, string> = {};
   const unexpected: string[] = [];
+  const keys = new Set<unknown>();
   let position = -1;
   for (const [n, node] of nodes.entries()) {
     urls[node] = `http://${host}:${n + 1}`;
@@ -97,7 +99,10 @@ async function serve(t: TestContext, { nodes, down, steps }: Scenario, host: str
         }
         position++;
       }
-      const { answer, delay_ms = 0 } = steps[position] as Step;
+      const { answer, delay_ms = 0, new_key } = steps[position] as Step;
+      const key = request.headers["idempotency-key"];
+      if (new_key && keys.has(key)) unexpected.push(`${node} ${request.url} repeats its key`);
+      keys.add(key);
       await sleep(delay_ms, undefined, { ref: false });
       if (!answer) return response.destroy();
       for (const [name, value] of Object.entries(answer.headers ?? {})) {

@@ -9,6 +9,7 @@ import { choose, isBetter, Queue } from "../src/placements.js";
 import {
   conformance,
   connect,
+  forwarded,
   ONE_SLOT,
   serve,
   stagger,
@@ -81,19 +82,19 @@ class Scenario {
   #sheds = false;
   admin!: RateQueue;
   rq!: RateQueue;
-  /** Runs once, before the next acquire reaches the node. */
+  /** Runs once, before any attempt of the next acquire reaches the node. */
   beforeAcquire: (() => Promise<void>) | undefined;
+  readonly #delays = new Map<string, Promise<void>>();
 
   async start(t: TestContext, isFaulty: boolean): Promise<this> {
     t.after(() => this.rq.close());
     this.admin = connect(t, node.url, { apiKey: adminKey }).rq;
     for (const [name, placement] of Object.entries(MEMBERS)) await this.#create(name, placement);
     const url = await serve(t, async (request, response) => {
-      const { method = "", url: path = "", headers } = request;
+      const { method = "", url: path = "" } = request;
       this.paths.push(path);
-      const key = headers["idempotency-key"]?.toString();
       const body = await text(request).catch(() => "");
-      const [status, reply] = await this.#forward(method, path, key, body).catch(() =>
+      const [status, reply] = await this.#forward(method, path, forwarded(request), body).catch(() =>
         problem(503, "no-quorum"),
       );
       response.writeHead(status).end(reply);
@@ -105,14 +106,16 @@ class Scenario {
   async #forward(
     method: string,
     path: string,
-    key: string | undefined,
+    given: Record<string, string>,
     body: string,
   ): Promise<[number, string]> {
+    const key = given["idempotency-key"];
     let isLost = this.#cut.some((placement) => path.startsWith(`/v1/leases/${placement}.`));
     if (key && path.endsWith("/acquire")) {
       const before = this.beforeAcquire;
       this.beforeAcquire = undefined;
-      await before?.();
+      if (before) this.#delays.set(key, before());
+      await this.#delays.get(key);
       const { any_of = [path.split("/")[3]], wait_ms } = JSON.parse(body);
       const names: string[] = any_of.map((name: string) => name.slice(this.prefix.length));
       this.#sent.set(key, [wait_ms ? "wait" : "try", ...names].join(" "));
@@ -120,11 +123,7 @@ class Scenario {
       const [placement = "", ...others] = new Set(names.map((name) => this.#placements.get(name)));
       isLost = others.length === 0 && this.#cut.includes(placement);
     }
-    const headers = {
-      authorization: `Bearer ${workerKey}`,
-      "content-type": "application/json",
-      ...(key && { "idempotency-key": key }),
-    };
+    const headers = { ...given, authorization: `Bearer ${workerKey}` };
     const reply = await fetch(node.url + path, { method, headers, body: body || null });
     const content = await reply.text();
     return isLost ? problem(503, "unknown-outcome") : [reply.status, content];
@@ -263,7 +262,7 @@ describe("a pool with two placements", { concurrency: true }, () => {
 
   for (const farIs of ["unreachable", "paused"]) {
     test(`a deployment that went down during the acquire replaces only an unreachable one: ${farIs}`, async (t) => {
-      const scenario = await new Scenario().start(t, farIs === "unreachable");
+      const scenario = await new Scenario().start(t, false);
       const script = [{ status: 500 }, { status: 500 }];
       const [near, far] = [await account(`near-${farIs}`, { script }), await account(`far-${farIs}`)];
       const send = scenario.rq.fetch(

@@ -9,7 +9,6 @@ import type { Socket } from "node:net";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
 import { promisify } from "node:util";
-import { Nodes } from "../src/nodes.js";
 import { Settings } from "../src/settings.js";
 import { Cancellation } from "../src/time.js";
 import { Transport } from "../src/transport.js";
@@ -24,7 +23,7 @@ const apiKey = await until(() => /rq_\w+_[\w-]+(?=\s)/.exec(secure.output())?.[0
 
 function transportTo(t: TestContext, settings: Settings) {
   const [url = ""] = settings.urls;
-  const transport = new Transport(settings, new Nodes([url]));
+  const transport = new Transport(settings);
   t.after(() => transport.close());
   const send = async (path: string, timeoutMs = 20_000, signal = new Cancellation()) => {
     const reply = await transport.send(url, { method: "GET", path, subject: "" }, timeoutMs, signal);
