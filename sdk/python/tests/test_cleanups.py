@@ -40,6 +40,7 @@ class Nodes:
         self.acquired: list[str] = []
         """The lease id of each acquire received, in order."""
         self.released: set[str] = set()
+        self.requests = 0
         self.stalled: set[str] = set()
         """A request hangs if it has an acquire of one of these resources."""
         self._listeners = [socket.create_server(("127.0.0.1", 0), backlog=256) for _ in range(count)]
@@ -61,6 +62,7 @@ class Nodes:
     def _serve(self, node: int, connection: socket.socket) -> None:
         with connection, connection.makefile("rb") as stream, contextlib.suppress(OSError):
             for path, headers, body in requests(stream):
+                self.requests += 1
                 key = headers.get("idempotency-key", "")
                 names = {item.get("resource") for item in body.get("items", [])} | set(path.split("/"))
                 mode = "hang" if names & self.stalled else self.modes[node]
@@ -127,9 +129,9 @@ def test_deferred_cleanups_outlive_their_loop_and_are_logged_at_exit(kind: str, 
 
 
 def abandon(core: Any, resource: str = "r") -> Any:
-    """Returns the flow that cleans up an acquire without a response."""
+    """Returns the flow that queues the cleanup of an acquire without a response."""
     request = wire.acquire_request(resource, 1, 0, 5, None, None, None, None)
-    return abandoning.abandon(core, request, Attempt(sent=True, outcome_unknown=True), 1.0)
+    return abandoning.abandon_in_background(core, request, Attempt(sent=True, outcome_unknown=True))
 
 
 def defer(client: Any, resources: list[str]) -> None:
@@ -182,9 +184,28 @@ def test_a_cleanup_is_retried_for_ten_minutes(caplog: pytest.LogCaptureFixture) 
 def test_a_cleanup_beyond_the_bound_is_sent_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(deferred, "DEFERRED_MAX", 2)
     played = Played(lambda send: replace(answer(send, {"code": "lease-ended"}), status=410))
-    for sent in (0, 0, 1):
+    for _ in range(3):
         played.run(abandon(played.core))
-        assert len(played.sent) == sent
+    played.run(played.background[-1])
+    assert [path for _, path in played.sent] == ["/v1/resources/r/acquire"]
+    assert played.core.deferred.has_pending(played.now)
+
+
+def test_the_cleanups_of_many_cancelled_acquires_are_batched() -> None:
+    async def cancel_all() -> None:
+        async with AsyncClient(nodes.urls) as client:
+            tasks = [asyncio.create_task(client.acquire("r").open()) for _ in range(200)]
+            await asyncio.to_thread(eventually, "all are in flight", lambda: len(nodes.acquired) == 200)
+            nodes.modes, nodes.requests = [100], 0
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    with contextlib.closing(Nodes(1)) as nodes:
+        nodes.modes = [1000]
+        asyncio.run(cancel_all())
+        eventually("all are released", lambda: len(nodes.released) == 200)
+        assert nodes.requests < 20
 
 
 @pytest.mark.parametrize("key", [None, "job-1"])

@@ -133,17 +133,9 @@ def send(
             except GeneratorExit:
                 note_cancelled(nodes, attempt, sent, clock())
                 raise
-        url, timed_out = attempt.url, isinstance(reply, NoResponse) and reply.timed_out
-        too_short = timed_out and attempt.timeout <= request.hold + RESPONSE_TIME_MIN
-        untried.discard(url)
-
+        untried.discard(attempt.url)
         if isinstance(reply, Response):
-            # A gateway's error is no sign of the node behind it.
-            is_from_node = reply.status < 300 or responses.is_problem(reply)
-            if is_from_node or reply.status < 500:
-                nodes.responded(url, sent, clock(), works=is_from_node and reply.status < 500)
-            if sent >= nodes.failed_back_at:
-                yield from probes.follow_hint(nodes, request.subject, reply.leader, clock)
+            yield from _note_response(nodes, attempt, sent, reply, clock)
             if reply.status < 300:
                 return reply
             failure = reported = responses.error(reply)
@@ -151,33 +143,25 @@ def send(
                 failure._outcome_unknown = not no_effect
                 raise failure
             if request.hold and responses.from_gateway(failure):
-                raise PollInterrupted(url, clock() - sent)
+                raise PollInterrupted(attempt.url, clock() - sent)
             if failure.code == responses.OVERLOADED:
                 nodes.shed_at, shed = clock(), failure
-            connected = True
-            nodes.move_on(request.subject, url, untried)
+            connected, timed_out = True, False
+            nodes.move_on(request.subject, attempt.url, untried)
             nodes.schedule_probe(clock())
         else:
             assert isinstance(reply, NoResponse)
-            if request.hold and not reply.unsent and not timed_out:
-                raise PollInterrupted(url, clock() - sent)
-            problem = f"Cannot connect to {url}" if reply.unsent else f"No response from {url}"
-            failure = Unavailable(f"{problem}: {reply.reason}", no_effect=reply.unsent)
+            failure, timed_out = _note_silence(nodes, attempt, sent, reply, untried, clock()), reply.timed_out
             if reply.tls_failed:
                 reported = failure
-            nodes.move_on(request.subject, url, untried)
-            # An attempt that ran out of time inside the client does not make a node suspect.
-            if not (timed_out and reply.unsent) or nodes.is_silent(url, clock()):
-                nodes.unresponsive(url, clock())
             if not reply.unsent:
-                connected = True
-                request = request.without_hold or request
+                connected, request = True, request.without_hold or request
 
         no_effect = no_effect and failure.no_effect
-        if last is None or not too_short:
+        if last is None or not timed_out or attempt.timeout > attempt.request.hold + RESPONSE_TIME_MIN:
             last = failure
             if call is not None and timed_out:
-                window.add_timeout(url, sent, clock())
+                window.add_timeout(attempt.url, sent, clock())
         if call is not None and call.has_fallback and failure.code is None:
             interval = probes.CHECK_INTERVAL_AFTER_TIMEOUT if timed_out else probes.CHECK_INTERVAL
             yield from probes.check_all(nodes, clock, interval)
@@ -209,6 +193,30 @@ def send(
             left = budget
         if delay:
             yield Sleep(delay)
+
+
+def _note_response(nodes: Nodes, attempt: Send, sent: float, reply: Response, clock: Callable[[], float]) -> Flow[None]:
+    # A gateway's error is no sign of the node behind it.
+    is_from_node = reply.status < 300 or responses.is_problem(reply)
+    if is_from_node or reply.status < 500:
+        nodes.responded(attempt.url, sent, clock(), works=is_from_node and reply.status < 500)
+    if sent >= nodes.failed_back_at:
+        yield from probes.follow_hint(nodes, attempt.request.subject, reply.leader, clock)
+
+
+def _note_silence(
+    nodes: Nodes, attempt: Send, sent: float, reply: NoResponse, untried: set[str], now: float
+) -> Unavailable:
+    """Leaves a node that sent no response, and returns the failure. Raises :class:`PollInterrupted`."""
+    url = attempt.url
+    if attempt.request.hold and not reply.unsent and not reply.timed_out:
+        raise PollInterrupted(url, now - sent)
+    nodes.move_on(attempt.request.subject, url, untried)
+    # An attempt that ran out of time inside the client does not make a node suspect.
+    if not (reply.timed_out and reply.unsent) or nodes.is_silent(url, now):
+        nodes.unresponsive(url, now)
+    problem = f"Cannot connect to {url}" if reply.unsent else f"No response from {url}"
+    return Unavailable(f"{problem}: {reply.reason}", no_effect=reply.unsent)
 
 
 def _rejection(call: Call, error: Unavailable, shed: Optional[Unavailable]) -> RateQueueError:

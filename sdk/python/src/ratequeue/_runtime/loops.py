@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import functools
 import inspect
-import os
 import sys
 import threading
 import time
@@ -27,7 +26,7 @@ from .http1 import Endpoint
 from .pool import ConnectionPool
 from .proxied import AsyncProxiedConnection
 from .resolver import Resolver
-from .runner import Runner, Timer, clean_up_in_worker, is_acquire, is_overdue
+from .runner import Runner, Timer, is_acquire, is_overdue
 from .shared import after_fork
 from .streams import Countdown, StreamConnection
 from .threads import ThreadRunner, run_apart, start_probe
@@ -39,6 +38,8 @@ PARK_GRID = 0.25
 
 class AsyncioRunner(Runner):
     """The connections and background tasks of a client in one event loop."""
+
+    _run_apart = run_apart
 
     def __init__(self, core: Core, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(core)
@@ -166,11 +167,6 @@ class AsyncioRunner(Runner):
         blocking.close()
         # The deadline may have interrupted the deferred cleanups.
         self.start_deferred()
-
-    def start_thread(self, make: MakeFlow) -> None:
-        clean_up_in_worker(os.getpid())
-        with contextlib.suppress(RuntimeError):
-            self._in_thread(functools.partial(run_apart, self.core, make))
 
     async def _run_to_completion(self, make: MakeFlow) -> None:
         try:

@@ -14,7 +14,7 @@ import sys
 import threading
 import time
 import weakref
-from typing import Any, Callable, Optional, Protocol, TypeVar
+from typing import Any, Callable, ClassVar, Optional, Protocol, TypeVar
 
 from .._core import descriptors, polls
 from .._core.backlog import Backlog
@@ -38,6 +38,7 @@ class Timer(Protocol):
 class Runner:
     requests_max = polls.PER_QUEUE_MAX
     """The most long polls of one queue, and the most acquires to one node, that are in flight at a time."""
+    _run_apart: ClassVar[Callable[[Runner, MakeFlow], None]]
 
     def __init__(self, core: Core) -> None:
         self.core = core
@@ -88,7 +89,9 @@ class Runner:
 
     def start_thread(self, make: MakeFlow) -> None:
         """Starts a flow that outlives its client and event loop. If no thread can be started, a later call tries again."""
-        raise NotImplementedError
+        clean_up_in_worker(os.getpid())
+        with contextlib.suppress(RuntimeError):
+            self._in_thread(functools.partial(self._run_apart, make))
 
     def start_deferred(self) -> None:
         """Starts the flows that the deferred cleanups lack."""

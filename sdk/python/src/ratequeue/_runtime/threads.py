@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import os
 import queue
 import threading
 import time
@@ -22,7 +21,7 @@ from . import transport
 from .http1 import Endpoint
 from .pool import ConnectionPool
 from .proxied import ProxiedConnection
-from .runner import Runner, Timer, clean_up_in_worker, is_acquire, is_overdue
+from .runner import Runner, Timer, is_acquire, is_overdue
 from .shared import after_fork
 from .sockets import SocketConnection
 from .timers import Timers, in_thread
@@ -41,12 +40,19 @@ class _Line:
         self.waiting: set[object] = set()
 
 
+def run_apart(runner: Runner, make: MakeFlow) -> None:
+    """Runs a flow on connections of its own, so that it outlives its client and delays no other request."""
+    with contextlib.closing(ThreadRunner(runner.core)) as blocking:
+        blocking.run_logged(make)
+
+
 class ThreadRunner(Runner):
     """The connections and background threads of a client in one process. Thread-safe."""
 
     # Responses arrive together, and a thread that waits for the interpreter lock wakes every 5 ms. A few hundred of them
     # fill a core with that, and never catch up.
     requests_max = 64
+    _run_apart = run_apart
 
     def __init__(self, core: Core) -> None:
         super().__init__(core)
@@ -85,11 +91,6 @@ class ThreadRunner(Runner):
     def in_background(self, make: MakeFlow) -> threading.Thread:
         """Runs a flow in a new thread. Raises RuntimeError if no thread can be started."""
         return self._in_thread(functools.partial(self.run_logged, make))
-
-    def start_thread(self, make: MakeFlow) -> None:
-        clean_up_in_worker(os.getpid())
-        with contextlib.suppress(RuntimeError):
-            self._in_thread(functools.partial(run_apart, self.core, make))
 
     def start_sender(self, make: MakeFlow) -> None:
         if not self._hand_over(make):
@@ -280,12 +281,6 @@ class ThreadRunner(Runner):
         finally:
             for old in to_close:
                 old.close()
-
-
-def run_apart(core: Core, make: MakeFlow) -> None:
-    """Runs a flow on connections of its own, so that it outlives its client and delays no other request."""
-    with contextlib.closing(ThreadRunner(core)) as blocking:
-        blocking.run_logged(make)
 
 
 def start_probe(probe: Probe, core: Core, endpoints: dict[str, Endpoint]) -> None:

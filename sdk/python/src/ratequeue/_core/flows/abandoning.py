@@ -17,7 +17,7 @@ from ..responses import LeaseView
 from ..state import Core
 from ..wire import AcquireRequest, Response
 from .grants import Attempt, parse_lease
-from .releasing import Release, resend, send_release
+from .releasing import Release, resend
 
 
 def abandon(core: Core, request: AcquireRequest, attempt: Attempt, budget: float) -> Flow[None]:
@@ -27,32 +27,24 @@ def abandon(core: Core, request: AcquireRequest, attempt: Attempt, budget: float
     """
     request = attempt.part or request
     if (lease_id := attempt.lease_id) is None:
-        return _while_abandoning(core, attempt, _abandon_by_key(core, request, attempt, budget))
+        return _abandon_by_key(core, request, attempt, budget)
     release = _unused_release(core, request, lease_id, attempt.was_extended)
     core.abandoning.discard(attempt)
-    return _release_abandoned(core, release, attempt, budget)
+    return _release(core, [release], budget)
 
 
 def abandon_in_background(core: Core, request: AcquireRequest, attempt: Attempt) -> Flow[None]:
-    # abandon() would defer this cleanup too, but only after a thread or task had been started for it.
-    if attempt.needs_cleanup and (
-        attempt.lease_id is not None or not (yield from _defer(core, attempt.part or request))
-    ):
+    is_deferred = (
+        attempt.outcome_unknown and not attempt.lease_id and (yield from _defer(core, attempt.part or request))
+    )
+    if attempt.needs_cleanup and not is_deferred:
         core.abandoning.add(failed := replace(attempt))
         yield Background(functools.partial(abandon, core, request, failed, core.settings.retry_timeout))
     attempt.clear()
 
 
 def send_deferred(core: Core) -> Flow[None]:
-    return core.deferred.run(functools.partial(_abandon_all, core))
-
-
-def _while_abandoning(core: Core, attempt: Attempt, flow: Flow[None]) -> Flow[None]:
-    core.abandoning.add(attempt)
-    try:
-        yield from flow
-    finally:
-        core.abandoning.discard(attempt)
+    return core.deferred.run(functools.partial(_cancel_all, core))
 
 
 def _unused_release(core: Core, request: AcquireRequest, lease_id: str, was_extended: bool) -> Release:
@@ -64,32 +56,27 @@ def _unused_release(core: Core, request: AcquireRequest, lease_id: str, was_exte
     return release
 
 
-def _release_abandoned(core: Core, release: Release, attempt: Attempt, budget: float) -> Flow[None]:
+def _release(core: Core, releases: list[Release], budget: float) -> Flow[None]:
     try:
-        yield from send_release(core, release.lease, release.feedback, budget, quiet=True)
+        yield from resend(core, releases, budget)
     except Unavailable:
-        OUTBOX.retry(release.lease.id)
-    attempt.clear()
+        for release in releases:
+            OUTBOX.retry(release.lease.id)
 
 
 def _abandon_by_key(core: Core, request: AcquireRequest, attempt: Attempt, budget: float) -> Flow[None]:
-    """Abandons an acquire without a response. It is sent at once only if it cannot be deferred."""
-    if not attempt.sent or (yield from _defer(core, request)):
-        return
+    """Cancels an acquire without a response at once, unless it can join other cleanups in a batch."""
+    core.abandoning.add(attempt)
     try:
-        attempt.lease_id = yield from _cancel(core, request, budget)
-    except Unavailable as error:
-        if not (yield from _defer(core, request)):
-            log.debug("cannot abandon the acquire of %s: %s", request.name, error)
-    except AuthError as error:
-        log_lost([request], error)
-    if attempt.lease_id is not None:
-        yield from abandon(core, request, attempt, budget)
+        if not attempt.sent or (len(core.abandoning) > 1 and (yield from _defer(core, request))):
+            return
+        if (yield from _cancel_all(core, [request], budget)) and not (yield from _defer(core, request)):
+            log.debug("cannot abandon the acquire of %s", request.name)
+    finally:
+        core.abandoning.discard(attempt)
 
 
-def _cancel(
-    core: Core, request: AcquireRequest, budget: float, response: Optional[Response] = None
-) -> Flow[Optional[str]]:
+def _cancel(core: Core, request: AcquireRequest, budget: float, response: Optional[Response]) -> Flow[Optional[str]]:
     """Cancels an acquire, unless a batch has its ``response``. Raises if that fails.
 
     Returns the id of a lease that must still be released: one that has expired, or one from a cluster whose feature level
@@ -118,34 +105,28 @@ def _defer(core: Core, request: AcquireRequest) -> Flow[bool]:
     return True
 
 
-def _abandon_all(core: Core, requests: list[AcquireRequest], budget: float) -> Flow[list[AcquireRequest]]:
-    """Abandons acquires by key, in batches if possible. Returns those that must be retried."""
+def _cancel_all(core: Core, requests: list[AcquireRequest], budget: float) -> Flow[list[AcquireRequest]]:
+    """Cancels acquires of one subject, in a batch if possible. Returns those that must be retried."""
     try:
         items = yield from _cancel_batch(core, requests, budget)
     except Unavailable:
         return requests
     failed: list[AcquireRequest] = []
     denied: list[AcquireRequest] = []
-    groups: dict[str, list[Release]] = {}
+    releases: list[Release] = []
     for index, request in enumerate(requests):
         item = items[index] if items else None
         try:
             if failed and item is None:
                 failed.append(request)
             elif lease_id := (yield from _cancel(core, request, budget, item)):
-                release = _unused_release(core, request, lease_id, was_extended=False)
-                groups.setdefault(wire.lease_subject(lease_id), []).append(release)
+                releases.append(_unused_release(core, request, lease_id, was_extended=False))
         except Unavailable:
             failed.append(request)
         except AuthError:
             denied.append(request)
     log_lost(denied, "the API key was denied")
-    for releases in groups.values():
-        try:
-            yield from resend(core, releases, budget)
-        except Unavailable:
-            for release in releases:
-                OUTBOX.retry(release.lease.id)
+    yield from _release(core, releases, budget)
     return failed
 
 
