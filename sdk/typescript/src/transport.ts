@@ -20,7 +20,7 @@ export const LONG_POLLS_MAX = 128;
 const SOCKETS_MAX = { poll: LONG_POLLS_MAX, acquire: 32, urgent: 32, cleanup: 32, probe: 32, other: 32 };
 const RESPONSE_BYTES_MAX = 64 << 20;
 const IDLE_MS = 30_000;
-/** A failure at a node that has responded within this time is no sign of dead sockets. */
+/** A timeout at a node that has responded within this time is no sign of dead sockets. */
 const SILENT_MS = 1000;
 
 const CONNECT_ERROR = /^(ECONNREFUSED|ConnectionRefused|ENOTFOUND|EAI_AGAIN|EMFILE|EADDRNOTAVAIL)$/;
@@ -189,7 +189,7 @@ export class Transport {
         resolve(result);
         if (!("failure" in result) || signal.aborted) return;
         request.destroy();
-        if (this.respondedSince(pool.url, now() - SILENT_MS)) return;
+        if (result.timedOut && this.respondedSince(pool.url, now() - SILENT_MS)) return;
         // The node's other connections are probably dead too, and each would cost an attempt.
         for (const each of this.#pools.values()) if (each.url === pool.url) each.closeIdle();
       };
