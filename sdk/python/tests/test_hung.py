@@ -116,16 +116,14 @@ def test_what_a_hung_node_grants_to_nobody_is_given_back(own_node: Node) -> None
             pass
 
 
-def test_what_a_hung_node_grants_after_all_is_given_back(own_node: Node) -> None:
+def test_an_acquire_that_a_hung_node_reads_late_keeps_no_lease(own_node: Node) -> None:
     with ratequeue.Client(own_node.url, on_unavailable="allow") as client:
         client.resources.put("r", SLOT)
         own_node.suspend()
         with client.acquire("r", ttl=60) as lease:
             assert lease.degraded
             own_node.resume()
-
-            def is_given_back() -> bool:
-                stats = client.stats("r")
-                return bool(stats["throughput"]["granted_per_s"] > 0 and stats["held"] == 0)
-
-            eventually("it was granted and released", is_given_back, 20)
+            # The node may read the cleanup before the acquire, which then gets no lease at all.
+            assert ratequeue.flush(20)
+            with client.acquire("r", timeout=0) as other:
+                assert not other.degraded
