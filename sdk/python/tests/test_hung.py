@@ -125,5 +125,4 @@ def test_an_acquire_that_a_hung_node_reads_late_keeps_no_lease(own_node: Node) -
             own_node.resume()
             # The node may read the cleanup before the acquire, which then gets no lease at all.
             assert ratequeue.flush(20)
-            with client.acquire("r", timeout=0) as other:
-                assert not other.degraded
+            assert client.stats("r")["held"] == 0
