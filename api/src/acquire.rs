@@ -220,7 +220,7 @@ pub enum Cancel {
     /// No work began, and the key is not used again. Its lease costs nothing, and a late original gets
     /// none.
     Unused,
-    /// Another worker may use the key. Its lease is released, and the key stays free if it has none.
+    /// Another worker may use the key. Its lease is returned for a release, and the key stays free if it has none.
     Shared,
 }
 

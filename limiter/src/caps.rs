@@ -127,6 +127,9 @@ pub const RECHARGES_MAX: u64 = 2;
 pub const CANCEL_LEASES_MAX: usize = 1_000;
 /// Maximum retained responses to changes from level 4, where leases no longer share their bound.
 pub const REMEMBERED_CHANGES_MAX: usize = 250_000;
+/// A withdrawn acquire leaves a marker only while fewer changes and markers are retained, so that
+/// markers alone never evict a change.
+pub const MARKERS_MAX: usize = REMEMBERED_CHANGES_MAX / 2;
 /// A gap between entries that may mean the earlier one was committed late, in microseconds.
 pub const COMMIT_GAP_US: u64 = 5_000_000;
 /// Maximum changes whose retention restarts after such a gap: all that can have been in flight.

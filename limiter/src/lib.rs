@@ -50,7 +50,7 @@ pub use model::calendar::{BeginPeriod, Calendar, CalendarPeriod};
 pub use model::command::{
     Acquire, Basis, Call, Cancel, ChangeKey, ClaimName, Command, DeleteResource, Detach, Extend,
     FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource, Pause, PutClaimed, PutResource,
-    Reattach, Recharge, Release, Resume, SetUsage, UnclaimName,
+    Reattach, Recharge, Release, Resume, SetUsage, UnclaimName, Withdraw,
 };
 pub use model::condition::{BudgetScope, Condition};
 pub use model::copies::{

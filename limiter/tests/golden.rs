@@ -11,7 +11,7 @@ use goldenscript::ArgumentConsumer;
 use ratequeue_limiter::{
     Acquire, Adopt, Applied, Call, Cancel, Command, Detach, End, Extend, Keepalive, LEVEL_MAX,
     LaneUsage, LeaseId, LogTime, Outcome, Phase, Reattach, Recharge, Refusal, Release, Reply,
-    RequestId, ResourceName, ResourceView, SyncBlocks,
+    RequestId, ResourceName, ResourceView, SyncBlocks, Withdraw,
 };
 
 use crate::language::fast::{self, Holders, ReportArgs};
@@ -23,7 +23,7 @@ const OUTCOMES_LISTED_MAX: usize = 12;
 /// The maximum number of reports that `sync` applies before it fails.
 const REPORTS_MAX: usize = 5;
 /// The expected number of scripts, so that a missing script fails the test.
-const SCRIPTS: usize = 365;
+const SCRIPTS: usize = 367;
 
 /// The runner of one script.
 struct Script {
@@ -141,6 +141,12 @@ impl Script {
                 let call = args.lookup("call").map_or(Ok(1), |arg| arg.value.parse())?;
                 let acquire = language::acquire(args, self.serial)?;
                 (acquire.request.to_string(), Command::Call(Call::new(acquire, call)))
+            }
+            "withdraw" => {
+                let is_shared = args.lookup_parse("shared")?.unwrap_or_default();
+                let acquire = language::acquire(args, self.serial)?;
+                let subject = format!("withdraw {}", acquire.request);
+                (subject, Command::Withdraw(Box::new(Withdraw { acquire, is_shared })))
             }
             "tick" => ("tick".to_owned(), Command::Tick),
             "period" => {

@@ -39,7 +39,7 @@ impl State {
         let body = hash_of(&acquire);
         match self.find_retry(entry, &acquire.request)? {
             Some(Retained::Lease(seq)) => return self.retry_acquire(entry, seq, body, call),
-            Some(Retained::Change(_)) => return Err(Refusal::IdempotencyConflict),
+            Some(Retained::Change(id)) => return Err(self.refuse_reused(id, body)),
             None => {}
         }
 
@@ -120,7 +120,13 @@ impl State {
     }
 
     /// Handles a retry, which returns the same lease in its current stage.
-    fn retry_acquire(&mut self, entry: &mut Entry, seq: LeaseSeq, body: u64, call: u64) -> Outcome {
+    pub(super) fn retry_acquire(
+        &mut self,
+        entry: &mut Entry,
+        seq: LeaseSeq,
+        body: u64,
+        call: u64,
+    ) -> Outcome {
         let lease = self.records.lease(seq)?;
         if lease.body != body {
             return Err(Refusal::IdempotencyConflict);

@@ -29,7 +29,13 @@ impl State {
         }
     }
 
-    fn remember(&mut self, entry: &Entry, request: RequestId, body: u64, reply: Reply) -> Reply {
+    pub(super) fn remember(
+        &mut self,
+        entry: &Entry,
+        request: RequestId,
+        body: u64,
+        reply: Reply,
+    ) -> Reply {
         let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);
         meta.requests_remembered += 1;
         let id = meta.requests_remembered;

@@ -19,6 +19,7 @@ mod tests;
 pub(crate) mod tick;
 pub(crate) mod usage;
 pub(crate) mod waiter;
+mod withdraw;
 pub(crate) mod write_off;
 
 use crate::caps;
@@ -128,6 +129,7 @@ impl State {
             Command::RecordLostNode(node) => Ok(self.record_lost_node(node)),
             Command::RecordRestore(restore) => Ok(self.record_restore(*restore)),
             Command::Edit(edit) => self.edit(entry, &edit),
+            Command::Withdraw(withdraw) => self.withdraw_acquire(entry, *withdraw),
         }
     }
 }

@@ -97,6 +97,8 @@ pub enum Command {
     RecordRestore(Box<RegionRestore>),
     /// Puts, patches or deletes a definition. It replaces the commands above from level 10.
     Edit(Box<Edit>),
+    /// Cancels an acquire by its request id, without creating a lease.
+    Withdraw(Box<Withdraw>),
 }
 
 impl Command {
@@ -116,6 +118,7 @@ impl Command {
         match self {
             Self::Acquire(acquire) => acquire.validate(),
             Self::Call(call) => call.acquire.validate().and_then(|()| validate_views(&call.views)),
+            Self::Withdraw(withdraw) => withdraw.acquire.validate(),
             Self::Release(release) => release.validate(),
             Self::Extend(Extend { ttl_ms, used, feedback, .. }) => {
                 ttl_ms.map_or(Ok(()), TtlMs::check)?;
@@ -176,7 +179,7 @@ impl Command {
             Self::DeleteUsage(_) => LEVEL_DELETE_USAGE,
             Self::RecordRemoval(_) => LEVEL_REMOVALS,
             Self::RecordLostNode(_) | Self::RecordRestore(_) => LEVEL_RESTORES,
-            Self::Edit(_) => LEVEL_EDITS,
+            Self::Edit(_) | Self::Withdraw(_) => LEVEL_EDITS,
             Self::Keepalive(_)
             | Self::Tick
             | Self::Unclaim(_)
@@ -219,6 +222,7 @@ impl Command {
             }
             Self::ChangeKey(_)
             | Self::Edit(_)
+            | Self::Withdraw(_)
             | Self::DeleteResource(_)
             | Self::Unclaim(_)
             | Self::Fence(_)
@@ -260,6 +264,7 @@ impl Command {
             Self::Resume(resume) => Some(&resume.resource),
             Self::SetUsage(set) => Some(&set.resource),
             Self::Edit(edit) => Some(&edit.resource),
+            Self::Withdraw(withdraw) => Some(&withdraw.acquire.resource),
             Self::Release(_)
             | Self::SyncBlocks(_)
             | Self::Adopt(_)
@@ -624,6 +629,17 @@ impl Call {
     pub fn new(acquire: Acquire, call: u64) -> Self {
         Self { acquire, call, views: Vec::new() }
     }
+}
+
+/// Cancels an acquire whose client does not know the outcome. It is refused with the state in which the
+/// lease has ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Withdraw {
+    /// The request, as it was first sent.
+    pub acquire: Acquire,
+    /// Another client may use the request id, now or later. A lease is then returned, as to a retry,
+    /// because only its client can report the usage. No marker is left.
+    pub is_shared: bool,
 }
 
 /// Attaches a new client request to a lease, which keeps a waiter alive and claims a grant.

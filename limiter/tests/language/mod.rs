@@ -33,6 +33,7 @@
 //!     [lane=LANE] [or=NAME/NAME]
 //! crowd NAME N [as acquire]         N acquires in one entry
 //! call NAME [call=N] [as acquire]   an acquire with a call number, which identifies one attempt
+//! withdraw NAME [shared=true] [as acquire]   cancels the acquire with this key
 //! attend KEY N                      attaches the attempt N to the lease
 //! detach KEY N                      reports that the client of the attempt N has disconnected
 //! forsake KEY N                     the same, for a client that cannot return

@@ -377,6 +377,7 @@ fn required_space(command: &Command) -> DiskPressure {
         | Command::Adopt(_)
         | Command::Detach(_)
         | Command::Cancel(_)
+        | Command::Withdraw(_)
         | Command::Unclaim(_)
         | Command::Fence(_)
         | Command::RecordRemoval(_)
