@@ -6,6 +6,7 @@ Neither function returns, because a client may still be releasing leases in the 
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 import time
 from collections import deque
@@ -48,6 +49,8 @@ def play_in_threads(plan: Plan, make: Callable[[Call], Result], threads: int = _
                 return
             run(index, call)
 
+    # A thread that waits for the GIL wakes at this interval. At the default, thousands would starve the machine.
+    sys.setswitchinterval(0.25)
     # All threads start now, because starting one under load takes longer than the interval between two calls.
     for _ in range(min(threads, len(calls))):
         threading.Thread(target=work, daemon=True).start()
