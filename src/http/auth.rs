@@ -53,7 +53,8 @@ pub enum Needs {
     Metrics,
     /// The `cluster` scope.
     Cluster,
-    /// The `cluster` scope, or nothing while the cluster has no keys.
+    /// The `cluster` scope, or nothing while the cluster has no keys. The handler that creates keys
+    /// accepts a client without one only during a bootstrap.
     Bootstrap,
 }
 
@@ -170,14 +171,14 @@ impl Needs {
 
     /// Selects the per-key quotas that a request counts against.
     async fn traffic(self, service: &Service, caller: &Caller, parts: &mut Parts) -> Traffic {
-        if matches!(self, Self::Named(Action::Acquire) | Self::Pool) {
+        if self == Self::Named(Action::Acquire) {
             let key = RequestKey::from_request_parts(parts, &()).await;
             return key.map_or(Traffic::General, |key| service.acquire_traffic(caller, &key.0));
         }
         let Self::Lease(action) = self else {
             return if self == Self::ReleaseBatch {
                 Traffic::LeaseUpdate
-            } else if self == Self::AcquireBatch {
+            } else if matches!(self, Self::AcquireBatch | Self::Pool) {
                 // The handler counts it against the rate, unless it begins with a poll.
                 Traffic::OwnLeaseRead
             } else {
@@ -254,7 +255,7 @@ pub async fn authorize(
     // The node that received a relayed request has checked its origin and counted it.
     let is_relayed = is_relayed(parts);
     if !is_relayed {
-        origin::check(service.options(), parts)?;
+        origin::check(service.options(), parts, || service.requires_keys())?;
     }
     if needs == Needs::Metrics && service.options().opens_metrics {
         return Ok(None);
@@ -271,7 +272,13 @@ pub async fn authorize(
     }
     let mut slot = None;
     if !is_relayed && caller.key().is_some() {
-        slot = service.admit_as(&caller, needs.traffic(service, &caller, parts).await)?;
+        slot = match service.admit_as(&caller, needs.traffic(service, &caller, parts).await) {
+            Err(too_many) if needs == Needs::Named(Action::Acquire) => {
+                let ResourcePath(name) = ResourcePath::from_request_parts(parts, &()).await?;
+                return Err(service.unless_stalled(name.as_str(), too_many).into());
+            }
+            admitted => admitted?,
+        };
     }
     if let Err(denied) = needs.check(&caller, parts).await {
         // The key may be valid once the restore completes, so the client should retry.

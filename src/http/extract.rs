@@ -32,10 +32,6 @@ use crate::service::{Caller, Denied, RequestContext, Service};
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static(names::IDEMPOTENCY_KEY);
 
-/// A request extension: the request's connection has had a turn.
-#[derive(Debug, Clone, Copy)]
-pub struct HasWaited;
-
 /// The request id: the client's `Idempotency-Key`, or a generated one. Handlers receive it scoped
 /// to the client's API key.
 #[derive(Debug, Clone)]
@@ -245,7 +241,7 @@ impl BufferedRequest {
         RequestContext {
             can_retry: self.parts.headers.contains_key(IDEMPOTENCY_KEY),
             is_relayed: self.parts.extensions.get::<Relayed>().is_some(),
-            has_waited: self.parts.extensions.get::<HasWaited>().is_some(),
+            answer_by: None,
             caller: self.caller(),
             to_bytes: Arc::new(move || self.to_call()),
         }
@@ -266,7 +262,7 @@ impl BufferedRequest {
         RequestContext {
             can_retry: is_own || self.parts.headers.contains_key(IDEMPOTENCY_KEY),
             is_relayed: self.parts.extensions.get::<Relayed>().is_some(),
-            has_waited: self.parts.extensions.get::<HasWaited>().is_some(),
+            answer_by: None,
             caller: self.caller(),
             to_bytes: Arc::new(to_call),
         }

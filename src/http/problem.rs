@@ -41,6 +41,8 @@ pub struct Failure {
     pub group: Option<Group>,
     /// The request was relayed to a region that does not own the resource.
     is_wrong_region: bool,
+    /// The connection closes after the response.
+    closes: bool,
     /// The remaining quota of a rejected acquire.
     pub quotas: Option<Arc<Quotas>>,
 }
@@ -142,6 +144,14 @@ impl Failure {
         Self::busy(detail)
     }
 
+    /// Builds the 429 for an acquire whose turn has not come. Its connection closes, because a node can
+    /// leave only a new connection unread.
+    pub fn shed() -> Self {
+        let detail = "This node is overloaded, and the acquire's turn did not come in time. The request \
+    had no effect: retry after retry_after_ms.";
+        Self { closes: true, ..Self::busy(detail) }
+    }
+
     pub fn retry_after(mut self, ms: u64) -> Self {
         self.problem.retry_after_ms = Some(ms);
         self
@@ -233,6 +243,7 @@ impl From<Problem> for Failure {
             index: None,
             group: None,
             is_wrong_region: false,
+            closes: false,
             quotas: None,
         }
     }
@@ -348,8 +359,8 @@ impl From<Refusal> for Failure {
             Refusal::BudgetForbidden(entry) => Self::new(
                 ErrorCode::Forbidden,
                 format!(
-                    "The request would add or remove the budget {entry}, so the API key needs the \
-    scope `resources` on every name that this entry can produce."
+                    "The request would add or remove the budget {entry}, or change the prices that \
+    it is charged, so the API key needs the scope `resources` on every name that this entry can produce."
                 ),
             ),
         };
@@ -501,6 +512,7 @@ fn caused(cause: Cause, resource: Option<&ResourceName>, group: Option<&Group>) 
     Idempotency-Key to learn the outcome."
             ),
         ),
+        Cause::Shed => Failure::shed(),
         Cause::WrongRegion | Cause::Moving => Failure::new(
             ErrorCode::NoQuorum,
             "The resource is being moved. The request had no effect: retry shortly.",
@@ -709,8 +721,8 @@ impl IntoResponse for Failure {
             StatusCode::from_u16(self.problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let mut response = status.into_response();
 
-        if matches!(self.code(), ErrorCode::BodyTooLarge | ErrorCode::HeadTooLarge) {
-            // The rest of the request is unread, so the connection cannot be reused.
+        // If the rest of the request is unread, the connection cannot be reused.
+        if self.closes || matches!(self.code(), ErrorCode::BodyTooLarge | ErrorCode::HeadTooLarge) {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         let extensions = response.extensions_mut();

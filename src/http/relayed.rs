@@ -23,8 +23,9 @@ use crate::service::relay::RelayReply;
 pub const CALLER_KEY: HeaderName = HeaderName::from_static("ratequeue-caller-key");
 
 /// Request headers that are relayed.
-const HEADERS: [HeaderName; 6] = [
+const HEADERS: [HeaderName; 7] = [
     CALLER_KEY,
+    HeaderName::from_static(names::CANCEL),
     HeaderName::from_static(names::IDEMPOTENCY_KEY),
     header::AUTHORIZATION,
     header::CONTENT_TYPE,

@@ -1,5 +1,6 @@
 //! A node's lifecycle, its two groups, the catalog, and requests between nodes.
 
+mod access;
 mod bootstrap;
 pub mod candidacy;
 pub mod catalog;
@@ -20,6 +21,7 @@ mod restore_gap;
 pub mod restored;
 pub mod restored_region;
 pub mod slow_reads;
+pub mod stalls;
 mod voters;
 
 use std::collections::BTreeMap;
@@ -43,7 +45,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub use error::{Ended, ShutdownError, StartError};
 pub use member::{Member, NoRegion};
-pub use options::{DEV_REGION, NodeOptions, Origin, WebOptions};
+pub use options::{Auth, DEV_REGION, NodeOptions, Origin, WebOptions};
 pub use voters::{
     VOTERS_OF_LARGE_REGION, VOTERS_OF_ONE_REGION, full_per_region, global_voters, initial_voters,
     kept_per_region, possible_voters,
@@ -55,6 +57,7 @@ use crate::telemetry::fast::FastCounters;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::relayed::RelayedGrants;
 use crate::telemetry::stats::{HistorySaver, Stats};
+use access::AtStart;
 use candidacy::Candidacy;
 use changes::Changes;
 use holders::Holders;
@@ -101,11 +104,13 @@ pub struct Node {
     pub fast: FastCounters,
     pub relayed: RelayedGrants,
     pub turns: Arc<Turns>,
+    pub stalls: stalls::Stalls,
     /// Permits for event streams.
     pub event_streams: Arc<Semaphore>,
     pub changes: Changes,
     pub candidacy: Candidacy,
     pub keyring: Keyring,
+    at_start: AtStart,
     pub forming: bootstrap::BootstrapRequest,
     /// The bootstrap configuration, or `None` on a node that joins an existing cluster.
     founding: Mutex<Option<Founding>>,
@@ -150,7 +155,7 @@ impl Node {
 
         let keyring = Keyring::new(options.connections, EVENT_STREAMS_MAX);
         let stats = Arc::new(Stats::new(options.pinned.clone()));
-        let node = Self {
+        let mut node = Self {
             options,
             history: HistorySaver::new(Arc::clone(&stats), data.path().join(keys::DIR_HISTORY)),
             stats,
@@ -161,10 +166,12 @@ impl Node {
             fast: FastCounters::default(),
             relayed: RelayedGrants::default(),
             turns: Arc::default(),
+            stalls: stalls::Stalls::default(),
             event_streams: Arc::new(Semaphore::new(EVENT_STREAMS_MAX as usize)),
             changes: Changes::default(),
             candidacy: Candidacy::default(),
             keyring,
+            at_start: AtStart::default(),
             forming: bootstrap::BootstrapRequest::default(),
             may_wait: AtomicBool::new(bootstrap::is_restored(founding.as_ref())),
             restores_region: AtomicBool::new(restored_region::is_pending(&data)?),
@@ -201,6 +208,7 @@ impl Node {
             }
         }
 
+        node.at_start = AtStart::of(&node);
         Ok(node)
     }
 

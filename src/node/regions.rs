@@ -222,6 +222,14 @@ impl Regions {
         self.contacts.borrow().get(region).cloned().unwrap_or_default()
     }
 
+    /// Returns the measured round trip to a placement. For `global`, that is the farthest region.
+    pub fn round_trip_to(&self, placement: &str) -> Duration {
+        let contacts = self.contacts.borrow();
+        let is_global = placement == self.global.name();
+        let regions = contacts.iter().filter(|(name, _)| is_global || *name == placement);
+        regions.filter_map(|(_, contact)| contact.shortest_round_trip()).max().unwrap_or_default()
+    }
+
     /// Waits until a node of another region is silent.
     pub async fn silent(&self, region: &str, node: NodeId) {
         let is_silent = |contact: &Contact| contact.silent.contains(&node);

@@ -46,6 +46,9 @@ pub enum Cause {
     /// The group could not decide. [`SubmitError`] tells whether the command may have taken effect.
     #[error("{0}")]
     Unavailable(SubmitError),
+    /// The turn of an acquire did not come in time. It had no effect.
+    #[error("this node is overloaded")]
+    Shed,
     #[error("this node has not joined a cluster")]
     NotJoined,
     #[error("this node is stopping")]
@@ -201,6 +204,7 @@ impl ServiceError {
             ) => false,
             Cause::Refused(_) | Cause::Unavailable(SubmitError::Overloaded) => true,
             Cause::Hopeless(_)
+            | Cause::Shed
             | Cause::BudgetWithoutCopies(_)
             | Cause::GrantExpired(_)
             | Cause::LivesElsewhere { .. }

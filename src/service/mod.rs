@@ -112,8 +112,8 @@ pub struct RequestContext {
     pub can_retry: bool,
     /// Another node relayed the request here.
     pub is_relayed: bool,
-    /// The request's connection has waited for a turn, which counts as the request's.
-    pub has_waited: bool,
+    /// The time by which an acquire must be answered, so that the response meets its client's deadline.
+    pub answer_by: Option<tokio::time::Instant>,
     pub caller: Caller,
     /// Serializes the request for relaying.
     pub to_bytes: Arc<dyn Fn() -> ApiCall + Send + Sync>,
@@ -121,11 +121,11 @@ pub struct RequestContext {
 
 impl fmt::Debug for RequestContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { can_retry, is_relayed, has_waited, caller, to_bytes: _ } = self;
+        let Self { can_retry, is_relayed, answer_by, caller, to_bytes: _ } = self;
         f.debug_struct("RequestContext")
             .field("can_retry", can_retry)
             .field("is_relayed", is_relayed)
-            .field("has_waited", has_waited)
+            .field("answer_by", answer_by)
             .field("caller", caller)
             .finish()
     }

@@ -6,8 +6,10 @@
 
 use std::time::Duration;
 
+use ratequeue_api::header;
 use ratequeue_limiter::{Acquire, LeaseId, Reply, ResourceName};
 use ratequeue_raft::{Applied, Group};
+use tokio::time::Instant;
 
 use super::error::{Cause, ServiceError};
 use super::relay::{self, RelayError, RelayReply};
@@ -240,7 +242,17 @@ impl<'a> Router<'a> {
     /// # Errors
     /// [`RelayError`] tells whether it may have taken effect.
     pub async fn relay(&self, region: &str) -> Result<RelayReply, RelayError> {
-        let relayed = relay::relay(&self.member.regions, region, (self.context.to_bytes)()).await;
+        let (regions, mut call) = (&self.member.regions, (self.context.to_bytes)());
+        if let Some(answer_by) = self.context.answer_by {
+            let left = (answer_by - Instant::now()).saturating_sub(regions.round_trip_to(region));
+            call.headers.push((header::DEADLINE.to_owned(), left.as_millis().to_string().into()));
+        }
+        let relayed = relay::relay(regions, region, call).await;
+        if relayed.as_ref().is_ok_and(|it| !matches!(it.verdict, Verdict::Unavailable { .. }))
+            && !self.kind.is_read()
+        {
+            self.node.stalls.record_progress(region, Instant::now().into_std());
+        }
         // A lost read has no effect.
         relayed.map_err(|error| match error {
             RelayError::Unknown if self.kind.is_read() => RelayError::Unreachable,

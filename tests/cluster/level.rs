@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_api::header::CANCEL;
 use reqwest::Method;
 use serde_json::json;
 
@@ -44,6 +45,9 @@ async fn the_level_rises_once_the_last_member_supports_it() {
     cluster.at(1).create("r", concurrency(1)).await;
     let held = cluster.at(2).granted("r", json!({"load": 0})).await.id();
     cluster.at(OLD_NODE).release(&held).await.is(200);
+    // No marker can be left yet, so a cleanup gets the lease that stops a late original.
+    let cleanup = cluster.at(2).acquire_with("r", "k", (CANCEL, "unused"), json!({})).await;
+    cluster.at(2).release(&cleanup.is(200).id()).await.is(200);
     for id in [1, 2, OLD_NODE] {
         assert_eq!(level_at(&cluster, id).await, u64::from(PREVIOUS), "node {id}");
     }

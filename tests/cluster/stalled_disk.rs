@@ -4,7 +4,9 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use ratequeue_api::caps::BATCH_ITEMS_MAX;
+use ratequeue_api::header::DEADLINE;
 use ratequeue_raft::caps::COMMANDS_WAITING_MAX;
 use rustix::process::Signal;
 use serde_json::json;
@@ -58,6 +60,58 @@ async fn a_written_command_has_an_unknown_outcome_and_an_unwritten_one_has_no_ef
     .await;
     let all = node.leases("r", "held").await;
     assert_eq!(all.iter().map(|lease| &lease["id"]).collect::<Vec<_>>(), [&json!(held.id())]);
+}
+
+#[tokio::test]
+async fn a_hung_disk_gets_503_before_the_deadline_also_in_place_of_a_429() {
+    let _machine = MachineLock::shared();
+    let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
+    cluster.node_mut(1).env = disk_fault_env(cluster.test_dir());
+    let admin = cluster.start_with_keys().await;
+    let admin = cluster.at(1).with_key(&admin);
+    let scopes = json!([{"action": "acquire", "resources": ["*"]}]);
+    let limited = json!({"name": "limited", "scopes": scopes, "requests_per_s": 1});
+    let secret = admin.post("/v1/keys", limited).await.is(201).str("key").to_owned();
+    admin.create_in("r", "eu", concurrency(10)).await;
+    admin.create_in("other", "us", concurrency(10)).await;
+    let nodes = [1, 2].map(|id| cluster.at(id).with_key(&secret));
+    for node in &nodes {
+        node.get("/v1/keys/self").await.is(200);
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+
+    cluster.test_dir().file(STALL_FILE, "");
+    let deadline = (DEADLINE, "2000");
+    // The second node relays.
+    for node in &nodes {
+        let sent = Instant::now();
+        node.acquire_with("r", "first", deadline, json!({})).await.is(503);
+        assert!(sent.elapsed() < Duration::from_secs(3), "{:?}", sent.elapsed());
+        let acquires =
+            ["a", "b", "c", "d"].map(|key| node.acquire_with("r", key, deadline, json!({})));
+        join_all(acquires).await.iter().for_each(|response| _ = response.is(503));
+    }
+    let acquires =
+        ["e", "f", "g", "h"].map(|key| nodes[1].acquire_with("other", key, deadline, json!({})));
+    let statuses: Vec<_> = join_all(acquires).await.iter().map(|it| it.status).collect();
+    assert!(statuses.contains(&429) && !statuses.contains(&503), "{statuses:?}");
+}
+
+#[tokio::test]
+async fn a_slow_disk_gets_no_503_at_the_deadline() {
+    let _machine = MachineLock::shared();
+    let start = Start::dev();
+    let variables = disk_fault_env(start.test_dir());
+    let node =
+        variables.iter().fold(start, |start, (name, value)| start.env(name, value)).run().await;
+    node.client.create("r", concurrency(1_000)).await;
+    node.test_dir().file("slow", "700");
+    for _ in 0..2 {
+        node.client.granted("r", json!({})).await;
+    }
+    for key in ["a", "b", "c"] {
+        node.client.acquire_with("r", key, (DEADLINE, "500"), json!({})).await.is(200);
+    }
 }
 
 /// Uses a single node, which lets requests wait long enough to fill the command queue.
@@ -117,7 +171,7 @@ async fn slow_follower_disks_delay_requests_without_losing_the_quorum() {
             sleep_until(Instant::now() + Duration::from_millis(100)).await;
         }
     });
-    tokio::join!(futures::future::join_all(acquires), futures::future::join_all(probes));
+    tokio::join!(join_all(acquires), join_all(probes));
 }
 
 #[tokio::test]
@@ -182,7 +236,7 @@ async fn slow_disks_can_elect_a_leader() {
 async fn a_transfer_to_a_slow_disk_takes_one_term() {
     let _machine = MachineLock::shared();
     let (cluster, disks) = cluster_with_disks().await;
-    let load = futures::future::join_all([1, 2, 3, 1, 2, 3].map(async |id| {
+    let load = join_all([1, 2, 3, 1, 2, 3].map(async |id| {
         loop {
             cluster.at(id).acquire("r", json!({})).await;
             sleep_until(Instant::now() + Duration::from_millis(20)).await;

@@ -197,6 +197,18 @@ impl Client {
         self.define(name, json!({"placement": placement, "limits": limits})).await
     }
 
+    /// Sends an acquire with an idempotency key and one more header.
+    pub async fn acquire_with(
+        &self,
+        resource: &str,
+        key: &str,
+        header: (&str, &str),
+        body: Value,
+    ) -> ApiResponse {
+        let path = format!("/v1/resources/{resource}/acquire");
+        self.request(Method::POST, &path, &[("idempotency-key", key), header], Some(body)).await
+    }
+
     pub async fn acquire(&self, resource: &str, body: Value) -> ApiResponse {
         self.post(&format!("/v1/resources/{resource}/acquire"), body).await
     }

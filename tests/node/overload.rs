@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use ratequeue_api::header::DEADLINE;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -41,7 +42,7 @@ impl Surge {
                 self.granted.fetch_add(1, Relaxed);
             } else {
                 response.problem(429, "too-many-requests");
-                assert!(sent.elapsed() >= Duration::from_millis(3_500), "shed too early");
+                assert!(sent.elapsed() >= Duration::from_millis(3_375), "shed too early");
                 self.shed.fetch_add(1, Relaxed);
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
@@ -113,4 +114,29 @@ async fn slow_the_acquires_of_clients_that_have_gone_are_not_read() {
     let counts = std::fs::read(node.test_dir().path().join("slowdown")).unwrap();
     let read = u64::from_ne_bytes(counts[8..].try_into().unwrap()) / 10_000_000;
     assert!(read < 900, "the node spent the time of {read} requests");
+}
+
+#[tokio::test]
+async fn slow_every_acquire_of_a_surge_is_answered_by_its_deadline_and_a_rejection_has_no_effect() {
+    let node = slow_node().await;
+    node.client.create("r", rate(1_000_000, 3_600_000)).await;
+    // Four times the capacity for 3 s. Reading them all would take 12 s.
+    let calls = (0..1_200).map(async |number| {
+        tokio::time::sleep(Duration::from_micros(2_500 * number)).await;
+        let (key, sent) = (number.to_string(), Instant::now());
+        let response = node.client.acquire_with("r", &key, (DEADLINE, "2000"), json!({})).await;
+        if !response.is_success() {
+            assert_eq!(response.problem(429, "too-many-requests").u64("retry_after_ms"), 1_000);
+            assert!(sent.elapsed() >= Duration::from_millis(1_375), "shed too early");
+        }
+        (response.is_success(), sent.elapsed())
+    });
+    let calls = join_all(calls).await;
+
+    let granted = calls.iter().filter(|(is_granted, _)| *is_granted).count();
+    assert!((100..600).contains(&granted), "{granted} were granted");
+    let slowest = calls.iter().map(|(_, took)| *took).max().unwrap();
+    assert!(slowest < Duration::from_secs(4), "one took {slowest:?}");
+    let usage = node.client.get("/v1/resources/r/usage").await;
+    assert_eq!(usage.body["limits"]["tpm"]["used"], granted);
 }

@@ -365,6 +365,12 @@ impl Group {
         self.inner.replica.machine.read().applied.map(|id| id.index)
     }
 
+    /// Returns the time at which this node last applied an entry.
+    #[must_use]
+    pub fn applied_at(&self) -> Option<Instant> {
+        *self.inner.replica.applied_at.lock()
+    }
+
     /// Returns the voters and learners as of the last applied entry. Base decisions on these,
     /// because [`Group::addresses`] may include uncommitted changes.
     #[must_use]

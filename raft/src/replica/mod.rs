@@ -84,6 +84,8 @@ pub(crate) struct Replica {
     pub new_calendar: tokio::sync::Notify,
     /// Notified after every change of `machine.applied`.
     pub advanced: tokio::sync::Notify,
+    /// The time of the last such change, apart from a snapshot.
+    pub applied_at: parking_lot::Mutex<Option<Instant>>,
     pub attachments: Attachments,
     pub journal: Journal,
     pub checkpoints: CheckpointTrigger,
@@ -131,6 +133,7 @@ impl Replica {
             due,
             new_calendar: tokio::sync::Notify::new(),
             advanced: tokio::sync::Notify::new(),
+            applied_at: parking_lot::Mutex::default(),
             attachments: Attachments::default(),
             journal,
             checkpoints,
@@ -177,9 +180,14 @@ impl Replica {
             let what = JournalEntry::Events(applied.events);
             self.journal.record(id.index, made, Some(batch.stamp), id.node == self.node, what);
         }
-        self.advanced.notify_waiters();
+        self.note_applied();
 
         applied.outcomes
+    }
+
+    fn note_applied(&self) {
+        *self.applied_at.lock() = Some(Instant::now());
+        self.advanced.notify_waiters();
     }
 
     /// Estimates the instant of a log timestamp.
@@ -203,7 +211,7 @@ impl Replica {
             let what = JournalEntry::NewLeader { leader: id.node, term: id.term };
             self.journal.record(id.index, Instant::now(), None, id.node == self.node, what);
         }
-        self.advanced.notify_waiters();
+        self.note_applied();
     }
 
     /// Replaces the state with a snapshot's, and returns the old state.

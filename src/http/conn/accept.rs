@@ -128,23 +128,23 @@ impl Server {
 
     async fn serve_requests(
         self: Arc<Self>,
-        stream: TcpStream,
+        mut stream: TcpStream,
         is_surplus: bool,
         mut closing: watch::Receiver<bool>,
     ) {
         let connection = Connection::new(&self.limiter.idle);
         let _never_idle = is_surplus.then(|| connection.begin_request());
         let from = stream.peer_addr().ok();
-        let mut has_waited = false;
+        let (mut waited, mut has_skipped) = (None, false);
         if let Some(service) = self.throttled_service().filter(|_| !is_surplus) {
-            let turn = turn::wait(&stream, from.map(|from| from.ip()), service);
-            let waited = tokio::select! {
-                waited = Box::pin(tokio::time::timeout(HEAD_TIMEOUT, turn)) => waited,
+            let turn = turn::wait(&mut stream, service);
+            let turn = tokio::select! {
+                turn = Box::pin(tokio::time::timeout(HEAD_TIMEOUT, turn)) => turn,
                 () = connection.evicted() => return,
                 _ = closing.wait_for(|closing| *closing) => return,
             };
-            let Ok(Ok(waited)) = waited else { return };
-            has_waited = waited.is_some();
+            let Ok(Ok(turn)) = turn else { return };
+            (waited, has_skipped) = (turn, turn.is_none());
         }
         // This fails if the client has already disconnected.
         if let Err(error) = prepare(&stream) {
@@ -169,13 +169,15 @@ impl Server {
 
         let Accepted { stream, client, needs_tls } = secured;
         let session = Session {
+            has_skipped: has_skipped && self.tls.is_none(),
             server: self,
             connection: Arc::clone(&connection),
             from,
             client,
             needs_tls,
             is_surplus,
-            has_waited: has_waited.into(),
+            waited,
+            is_first: true.into(),
         };
         let shutdown = async {
             tokio::select! {

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -45,7 +45,12 @@ pub async fn serve(stream: ClientStream, session: Session, shutdown: impl Future
             ..=HEADERS_MAX => session.respond(request),
             _ => session.reject(&request, head_too_large()),
         };
-        responding.map(move |response| {
+        let is_tls = session.server.tls.is_some();
+        responding.map(move |mut response| {
+            // A new connection would not wait unread, and would cost a handshake.
+            if is_tls && response.status() == StatusCode::TOO_MANY_REQUESTS {
+                response.headers_mut().remove(header::CONNECTION);
+            }
             // Handlers set `Connection: close` when they respond without reading the body.
             has_unread_body
                 .store(response.headers().contains_key(header::CONNECTION), Ordering::Relaxed);
@@ -113,7 +118,7 @@ async fn linger(stream: ClientStream) {
 }
 
 /// Serializes the last response of a connection.
-async fn encode(response: Response) -> Vec<u8> {
+pub async fn encode(response: Response) -> Vec<u8> {
     let (mut parts, body) = response.into_parts();
     parts.headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();

@@ -322,7 +322,9 @@ mod tests {
             from: None,
             client: None,
             needs_tls: false,
-            has_waited: false.into(),
+            has_skipped: false,
+            waited: None,
+            is_first: true.into(),
             is_surplus,
         }
     }

@@ -27,8 +27,8 @@ use super::base_path::BasePath;
 use super::idle::Connection;
 use super::limits::ConnectionLimiter;
 use super::tls::{PresentedCertificate, tls_required};
+use crate::http::delivery::HasWaited;
 use crate::http::direct::Direct;
-use crate::http::extract::HasWaited;
 use crate::http::problem::Failure;
 use crate::node::descriptors::Descriptors;
 use crate::service::Service;
@@ -133,8 +133,12 @@ pub struct Session {
     pub client: Option<PresentedCertificate>,
     pub needs_tls: bool,
     pub is_surplus: bool,
-    /// The connection has had a turn, which its first request takes.
-    pub has_waited: AtomicBool,
+    /// The connection needed no turn while others waited. Keeping it would let a later acquire skip them.
+    pub has_skipped: bool,
+    /// Set if the connection has had a turn.
+    pub waited: Option<HasWaited>,
+    /// The first request takes that turn.
+    pub is_first: AtomicBool,
 }
 
 impl Session {
@@ -145,8 +149,8 @@ impl Session {
         if let Some(from) = self.from {
             request.extensions_mut().insert(from);
         }
-        if self.has_waited.swap(false, Ordering::Relaxed) {
-            request.extensions_mut().insert(HasWaited);
+        if let Some(waited) = self.waited.filter(|_| self.is_first.swap(false, Ordering::Relaxed)) {
+            request.extensions_mut().insert(waited);
         }
         let shown = self.client.as_ref().and_then(|client| client.at(SystemTime::now()));
         if let Some(client) = shown {
@@ -171,6 +175,6 @@ impl Session {
 
     /// Returns true if the connection closes after its first response.
     pub fn is_single_use(&self) -> bool {
-        self.is_surplus || self.needs_tls
+        self.is_surplus || self.needs_tls || self.has_skipped
     }
 }

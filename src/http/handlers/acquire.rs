@@ -11,7 +11,9 @@ use ratequeue_limiter::{
 };
 use tokio::time::Instant;
 
-use crate::http::extract::{BufferedRequest, RequestKey, ResourcePath};
+use crate::auth::Traffic;
+use crate::http::delivery::Delivery;
+use crate::http::extract::{BufferedRequest, RequestKey, ResourcePath, unquote};
 use crate::http::problem::Failure;
 use crate::http::response::{log_index, name_nodes};
 use crate::http::{convert, grant, relayed};
@@ -50,7 +52,8 @@ pub fn item_of(
     resource: ResourceName,
     request: BufferedRequest,
 ) -> Result<AcquireItem, Failure> {
-    item(key, (resource, Vec::new()), request.json()?, request.into_context())
+    let (body, delivery) = (request.json()?, Delivery::of(&request.parts)?);
+    item(key, (resource, Vec::new()), body, request.into_context(), delivery)
 }
 
 /// Acquire a lease from a pool
@@ -75,8 +78,26 @@ pub async fn acquire_any(
     RequestKey(key): RequestKey,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let (any_of, body) = request.json::<PoolRequest>()?.into_parts();
-    acquire_one(&service, &item(key, pool(&any_of)?, body, request.into_context())?).await
+    let parsed = request.json::<PoolRequest>();
+    let first = parsed.as_ref().ok().and_then(|it| it.any_of.first());
+    admit_rate(&service, &request, request.key(), first)?;
+    let ((any_of, body), delivery) = (parsed?.into_parts(), Delivery::of(&request.parts)?);
+    acquire_one(&service, &item(key, pool(&any_of)?, body, request.into_context(), delivery)?).await
+}
+
+/// Counts a pool or a batch against its API key's rate, unless it polls a live lease. `key` and
+/// `resource` are those of its first acquire.
+pub fn admit_rate(
+    service: &Service,
+    request: &BufferedRequest,
+    key: &str,
+    resource: Option<&String>,
+) -> Result<(), Failure> {
+    let caller = request.caller();
+    let key = RequestId::new(unquote(key));
+    let traffic = key.map_or(Traffic::General, |key| service.acquire_traffic(&caller, &key));
+    let unless_stalled = |error| service.unless_stalled(resource.map_or("", |it| it), error);
+    Ok(service.admit_rate(&caller, traffic).map_err(unless_stalled)?)
 }
 
 pub async fn acquire_one(service: &Service, item: &AcquireItem) -> Result<Response, Failure> {
@@ -120,7 +141,11 @@ pub fn item(
     (resource, alternatives): Members,
     body: AcquireRequest,
     context: RequestContext,
+    Delivery { answer_by, cancel, has_waited }: Delivery,
 ) -> Result<AcquireItem, Failure> {
+    if cancel.is_some() && !context.can_retry {
+        return Err(Failure::bad_request("RateQueue-Cancel needs the acquire's Idempotency-Key."));
+    }
     for name in std::iter::once(&resource).chain(&alternatives) {
         context.caller.check(Action::Acquire, name)?;
     }
@@ -136,5 +161,7 @@ pub fn item(
         alternatives,
     };
     let hold_until = Instant::now() + Duration::from_millis(body.hold_ms);
-    Ok(AcquireItem { acquire, context, hold_until, _key_slot: None })
+    let hold_until = answer_by.map_or(hold_until, |by| by.min(hold_until));
+    let context = RequestContext { answer_by, ..context };
+    Ok(AcquireItem { acquire, context, hold_until, cancel, has_waited, _key_slot: None })
 }

@@ -21,10 +21,10 @@ use super::{acquire, leases};
 use crate::auth::Traffic;
 use crate::http::batch_response::BatchResponse;
 use crate::http::convert;
+use crate::http::delivery::Delivery;
 use crate::http::extract::{BufferedRequest, Json, LeasePath, unquote};
 use crate::http::grant::status_and_body;
 use crate::http::problem::Failure;
-use crate::node::overload::Flow;
 use crate::service::{AcquireItem, Acquired, Attempt, Service};
 
 /// The longest suffix that an item adds to the idempotency key of its batch.
@@ -45,39 +45,41 @@ pub async fn acquire(
 ) -> Result<Response, Failure> {
     let batch = Arc::new(request);
     count_first_item(&service, &batch)?;
-    let validate = |slot: &mut Slot, body| acquire_item(&service, &batch, slot, body);
-    let (mut response, indexes, items) =
-        parse(&service, &batch, validate, |item| service.flow_if_new(item)).await?;
+    let delivery = Delivery::of(&batch.parts)?;
+    let validate = |slot: &mut Slot, body| acquire_item(&service, &batch, delivery, slot, body);
+    let (mut response, indexes, items) = parse(&service, &batch, validate)?;
     let respond = |at, result: Attempt<Acquired>| {
         let Some(index) = indexes.get(at) else { return };
         let render = |it: Acquired, group: &str| (status_and_body(&it, group), it.quotas);
         response.set(*index, result.map_err(Failure::from), render);
     };
-    service.acquire_all(items.into(), respond).await;
+    service.acquire_all(items.into(), respond).await?;
     Ok(response.finish())
 }
 
 /// Counts a batch against its API key's rate, unless its first item polls a live lease.
 fn count_first_item(service: &Service, batch: &BufferedRequest) -> Result<(), Failure> {
-    #[derive(serde::Deserialize)]
-    struct Keyed {
+    #[derive(Default, serde::Deserialize)]
+    struct First {
         key: Option<String>,
+        resource: Option<String>,
+        #[serde(default)]
+        any_of: Vec<String>,
     }
 
-    let caller = batch.caller();
-    if caller.key().is_none_or(|key| key.requests_per_s.is_none()) {
+    if batch.caller().key().is_none_or(|key| key.requests_per_s.is_none()) {
         return Ok(());
     }
-    let first = batch.json::<Batch<Keyed>>().ok().and_then(|batch| batch.items.into_iter().next());
-    let key = first.and_then(|item| item.key).unwrap_or_else(|| format!("{}#0", batch.key()));
-    let key = RequestId::new(unquote(&key));
-    let traffic = key.map_or(Traffic::General, |key| service.acquire_traffic(&caller, &key));
-    Ok(service.admit_rate(&caller, traffic)?)
+    let first = batch.json::<Batch<First>>().ok().and_then(|batch| batch.items.into_iter().next());
+    let First { key, resource, any_of } = first.unwrap_or_default();
+    let key = key.unwrap_or_else(|| format!("{}#0", batch.key()));
+    acquire::admit_rate(service, batch, &key, resource.as_ref().or(any_of.first()))
 }
 
 fn acquire_item(
     service: &Service,
     batch: &Arc<BufferedRequest>,
+    delivery: Delivery,
     slot: &mut Slot,
     mut body: WireAcquireItem,
 ) -> Result<AcquireItem, Failure> {
@@ -86,7 +88,10 @@ fn acquire_item(
     let caller = batch.caller();
     let traffic =
         key.as_ref().map_or(Traffic::General, |key| service.acquire_traffic(&caller, key));
-    let key_slot = if slot.is_admitted() { None } else { service.admit_as(&caller, traffic)? };
+    let first = body.resource.as_ref().or(body.any_of.iter().flatten().next());
+    let unless_stalled = |error| service.unless_stalled(first.map_or("", |it| it), error);
+    let admitted = if slot.is_admitted() { Ok(None) } else { service.admit_as(&caller, traffic) };
+    let key_slot = admitted.map_err(unless_stalled)?;
     if let Ok(key) = &key {
         slot.key = key.to_string();
     }
@@ -112,7 +117,7 @@ fn acquire_item(
             return Err(Failure::bad_request("An item needs either resource or any_of."));
         }
     };
-    let item = acquire::item(context.caller.name_request(&key), members, body, context)?;
+    let item = acquire::item(context.caller.name_request(&key), members, body, context, delivery)?;
     Ok(AcquireItem { _key_slot: key_slot, ..item })
 }
 
@@ -138,7 +143,7 @@ pub async fn release(
         let context = batch.item_context(&slot.key, false, path, body.clone());
         leases::release_item(lease, body, context)
     };
-    let (mut response, indexes, items) = parse(&service, &batch, validate, |_| None).await?;
+    let (mut response, indexes, items) = parse(&service, &batch, validate)?;
 
     let render =
         |released, group: &str| ((StatusCode::OK, convert::released(released, group)), None);
@@ -164,11 +169,10 @@ impl Slot {
 
 /// Parses a batch. Returns its response so far, and the items that `validate` accepts with their
 /// positions.
-async fn parse<'a, B: DeserializeOwned, T: Sync>(
+fn parse<'a, B: DeserializeOwned, T>(
     service: &'a Service,
     batch: &BufferedRequest,
     mut validate: impl FnMut(&mut Slot, B) -> Result<T, Failure>,
-    flow_of: impl Fn(&T) -> Option<Flow>,
 ) -> Result<(BatchResponse<'a>, Vec<usize>, Vec<T>), Failure> {
     let Batch { items }: Batch<Box<RawValue>> = batch.json()?;
     if items.len() > BATCH_ITEMS_MAX {
@@ -195,7 +199,6 @@ async fn parse<'a, B: DeserializeOwned, T: Sync>(
             }
             Err(failure) => response.fail(index, failure),
         }
-        service.turns().yield_between_slices(index + 1, || flow_of(valid.first()?)).await;
     }
     Ok((response, indexes, valid))
 }

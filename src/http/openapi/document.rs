@@ -1,6 +1,7 @@
 //! Completes the generated OpenAPI document with the parts that all operations share: security,
 //! error responses, headers and parameter bounds.
 
+use ratequeue_api::acquire::Cancel;
 use ratequeue_api::caps::{CURSOR_LEN_MAX, EVENT_PLACE_LEN_MAX, PAGE_ITEMS_MAX};
 use ratequeue_api::header as names;
 use ratequeue_limiter::caps::{REQUEST_ID_LEN_MAX, RESOURCE_NAME_LEN_MAX};
@@ -83,6 +84,10 @@ fn complete_operation(method: &str, path: &str, operation: &mut Value) {
     if is_write && parameters.iter().all(|parameter| parameter["name"] != "Idempotency-Key") {
         parameters.push(json!({"name": "Idempotency-Key", "in": "header", "required": false}));
     }
+    if is_write && (path.ends_with("/acquire") || path.ends_with("/acquire:batch")) {
+        let header = |name| json!({"name": name, "in": "header", "required": false});
+        parameters.extend(["RateQueue-Deadline-Ms", "RateQueue-Cancel"].map(header));
+    }
     parameters.iter_mut().for_each(|parameter| add_bounds(path, parameter));
     operation["parameters"] = parameters.into();
 
@@ -131,6 +136,16 @@ fn add_bounds(path: &str, parameter: &mut Value) {
             parameter["description"] = "A unique key that makes the request safe to retry".into();
             let item_suffix = if path.ends_with(":batch") { "#255".len() } else { 0 };
             text("^[!-~]+$", REQUEST_ID_LEN_MAX - item_suffix)
+        }
+        "RateQueue-Deadline-Ms" => {
+            parameter["description"] =
+                "The milliseconds for which the client waits for this response".into();
+            json!({"type": "integer", "minimum": 0, "maximum": u32::MAX})
+        }
+        "RateQueue-Cancel" => {
+            parameter["description"] =
+                "Cancels the earlier acquire with this idempotency key and body".into();
+            json!({"type": "string", "enum": Cancel::ALL.map(Cancel::as_str)})
         }
         "range" => json!({"type": "string", "pattern": "^[0-9]+[smh]$"}),
         "limit" => json!({"type": "integer", "minimum": 1, "maximum": PAGE_ITEMS_MAX}),

@@ -7,17 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-use ratequeue_limiter::RequestId;
 use tokio::sync::oneshot;
 
-use super::arrivals::{Arrival, Arrivals};
 use super::flow::Flow;
 use super::rotation::Rotation;
-use super::throttle::Throttle;
+
+/// Numbers the requests in the order of their arrival.
+pub type Arrival = u64;
 
 /// A flow repeats once it has this many more rejections than grants. It counts up to twice as many.
 const REJECTIONS_MIN: u32 = 32;
-/// The time for which a flow's rejections are retained, and for which a client that gave up counts.
+/// The time for which a flow's rejections are retained.
 const MEMORY: Duration = Duration::from_secs(1);
 /// This many doublings make any window larger than the proposer's queue.
 const DOUBLINGS_MAX: u32 = 10;
@@ -34,9 +34,6 @@ struct Line {
     undecided: u32,
     /// The flow is in the rotation.
     is_listed: bool,
-    /// A client has given up since the line was last empty. The oldest requests are then about to be
-    /// given up too, and starting them would waste their turns.
-    is_newest_first: bool,
     repeats: Option<Repeats>,
     /// The window is doubled this many times, because commits are slower than it assumes.
     doublings: u32,
@@ -54,6 +51,8 @@ struct Waiter {
 struct Repeats {
     /// Rejections less grants.
     surplus: u32,
+    /// The window applies whatever the decisions are.
+    is_forced: bool,
     /// The most undecided cost.
     window: u32,
     until: Instant,
@@ -70,14 +69,12 @@ pub struct Decisions {
 
 impl Line {
     fn next(&self) -> Option<(Arrival, u32)> {
-        let mut waiters = self.waiters.iter();
-        let next = if self.is_newest_first { waiters.next_back() } else { waiters.next() };
-        next.map(|(arrival, waiter)| (*arrival, waiter.cost))
+        self.waiters.first_key_value().map(|(arrival, waiter)| (*arrival, waiter.cost))
     }
 
     /// Returns the most undecided cost, if the flow repeats.
     fn window(&self) -> Option<u64> {
-        let repeats = self.repeats.filter(|repeats| repeats.surplus >= REJECTIONS_MIN);
+        let repeats = self.repeats.filter(|it| it.is_forced || it.surplus >= REJECTIONS_MIN);
         repeats.map(|repeats| u64::from(repeats.window) << self.doublings)
     }
 
@@ -95,15 +92,6 @@ impl Line {
     }
 }
 
-/// Relates a request to its earlier attempts, and to its connection's turn.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Attempt<'a> {
-    /// Set if the client may send the request again.
-    pub request: Option<&'a RequestId>,
-    /// It has already waited for one token, as a new connection.
-    pub has_token: bool,
-}
-
 /// The result of [`Queue::enter`].
 #[derive(Debug)]
 pub struct Entry {
@@ -115,83 +103,75 @@ pub struct Entry {
 
 #[derive(Debug, Default)]
 pub struct Queue {
-    /// Without it, tokens are unlimited.
-    pub throttle: Option<Throttle>,
+    /// The tokens that are left in this round, or `None` while they are unlimited.
+    pub tokens: Option<u32>,
     lines: HashMap<Flow, Line>,
     rotation: Rotation<Flow>,
     /// The flows that their windows have held back since the last call of [`Self::widen`].
     held: BTreeSet<Flow>,
-    arrivals: Arrivals,
+    /// The requests of unused flows that may still start in this round without a token.
+    pub credit: u32,
+    arrivals: Arrival,
     waiting: usize,
-    given_up: Option<Instant>,
 }
 
 impl Queue {
     /// Returns false while no request would have to wait.
     pub fn is_engaged(&self) -> bool {
-        self.throttle.is_some() || !self.lines.is_empty()
+        self.tokens.is_some() || !self.lines.is_empty()
     }
 
     /// Returns true if the requests of this flow must enter the queue.
     pub fn applies_to(&self, flow: &Flow) -> bool {
-        self.throttle.is_some() || self.lines.contains_key(flow)
-    }
-
-    pub fn repeats(&self, flow: &Flow) -> bool {
-        self.lines.get(flow).is_some_and(|line| line.window().is_some())
+        self.tokens.is_some() || self.lines.contains_key(flow)
     }
 
     pub fn has_waiters(&self) -> bool {
         self.waiting > 0
     }
 
-    /// Returns true if a request waits only for the throttle.
+    /// Returns true if a request waits only for tokens.
     pub fn lacks_tokens(&self) -> bool {
         !self.rotation.is_empty()
     }
 
-    /// Adds a request, which must [leave](Self::leave) again.
-    pub fn enter(&mut self, flow: &Flow, cost: u32, attempt: Attempt<'_>, now: Instant) -> Entry {
-        let Attempt { request, has_token } = attempt;
-        let (arrival, line) =
-            (self.arrivals.arrive(request), self.lines.entry(flow.clone()).or_default());
+    /// Adds a request, which must [leave](Self::leave) again. `has_token` means that it has already
+    /// waited for one token, as a new connection.
+    pub fn enter(&mut self, flow: &Flow, cost: u32, has_token: bool) -> Entry {
+        self.arrivals += 1;
+        let (arrival, line) = (self.arrivals, self.lines.entry(flow.clone()).or_default());
         // A lone request need not wait for its flow's place in the rotation.
-        let mut borrows =
-            || line.is_unused() && self.throttle.as_mut().is_some_and(|it| it.borrow_token(now));
-        if cost == 1 && line.has_room(cost) && (has_token || borrows()) {
+        let borrows = !has_token && self.credit > 0 && line.is_unused();
+        if cost == 1 && (has_token || borrows) && line.has_room(cost) {
+            self.credit -= u32::from(borrows);
             line.undecided += cost;
             return Entry { arrival, start: None };
         }
         let (sender, mut start) = oneshot::channel();
         line.waiters.insert(arrival, Waiter { cost, start: sender });
         self.waiting += 1;
-        // The same reason as for `is_newest_first`, when each flow has only a request or two.
-        self.list(flow, self.given_up.is_some_and(|at| now < at + MEMORY));
-        self.deal(now);
+        self.list(flow);
+        self.deal();
         Entry { arrival, start: start.try_recv().is_err().then_some(start) }
     }
 
     /// Removes a request that has been decided, or that no longer waits.
-    pub fn leave(&mut self, flow: &Flow, arrival: Arrival, cost: u32, now: Instant) {
+    pub fn leave(&mut self, flow: &Flow, arrival: Arrival, cost: u32) {
         let Some(line) = self.lines.get_mut(flow) else { return };
         if line.waiters.remove(&arrival).is_some() {
             self.waiting -= 1;
-            self.arrivals.give_up(arrival);
-            (line.is_newest_first, self.given_up) = (!line.waiters.is_empty(), Some(now));
         } else {
             line.undecided = line.undecided.saturating_sub(cost);
         }
-        self.list(flow, false);
-        self.deal(now);
+        self.list(flow);
+        self.deal();
     }
 
     /// Counts a request's decisions. Only rejections under a backlog begin a flow's count.
     pub fn count(&mut self, flow: &Flow, decisions: Decisions, now: Instant) {
         let Decisions { accepted, rejected, window } = decisions;
-        if let Some(window) = window.filter(|_| self.lines.len() < FLOWS_MAX) {
-            let repeats = &mut self.lines.entry(flow.clone()).or_default().repeats;
-            let surplus = repeats.map_or(0, |repeats| repeats.surplus);
-            *repeats = Some(Repeats { surplus, window, until: now + MEMORY });
+        if let Some(window) = window {
+            self.set_window(flow, window, now);
         }
         if let Some(repeats) = self.lines.get_mut(flow).and_then(|line| line.repeats.as_mut()) {
             let surplus = (repeats.surplus + rejected).saturating_sub(accepted);
@@ -199,21 +179,32 @@ impl Queue {
         }
     }
 
-    /// Holds a flow to a window, as if it repeated.
+    /// Holds a flow to a window, whatever its decisions are.
     pub fn hold(&mut self, flow: &Flow, window: u32, now: Instant) {
-        let rejections = Decisions { accepted: 0, rejected: REJECTIONS_MIN, window: Some(window) };
-        self.count(flow, rejections, now);
+        if let Some(repeats) = self.set_window(flow, window, now) {
+            repeats.is_forced = true;
+        }
+    }
+
+    /// Sets the window that a flow gets if it repeats, unless too many flows are known.
+    fn set_window(&mut self, flow: &Flow, window: u32, now: Instant) -> Option<&mut Repeats> {
+        if self.lines.len() >= FLOWS_MAX {
+            return None;
+        }
+        let repeats = &mut self.lines.entry(flow.clone()).or_default().repeats;
+        let (surplus, is_forced) = repeats.map_or((0, false), |it| (it.surplus, it.is_forced));
+        Some(repeats.insert(Repeats { surplus, is_forced, window, until: now + MEMORY }))
     }
 
     /// Starts the requests for which there are tokens.
-    pub fn deal(&mut self, now: Instant) {
-        while self.throttle.as_mut().is_none_or(|throttle| throttle.has_token(now))
+    pub fn deal(&mut self) {
+        while self.tokens != Some(0)
             && let Some(flow) = self.rotation.pop()
         {
             let Some(line) = self.lines.get_mut(&flow) else { continue };
             line.is_listed = false;
             if let Some((arrival, cost)) = line.ready() {
-                self.throttle.iter_mut().for_each(Throttle::take_token);
+                self.tokens = self.tokens.map(|tokens| tokens - 1);
                 line.tokens += 1;
                 if line.tokens >= cost
                     && let Some(waiter) = line.waiters.remove(&arrival)
@@ -221,22 +212,21 @@ impl Queue {
                     line.tokens -= cost;
                     line.undecided += cost;
                     line.has_moved = true;
-                    line.is_newest_first &= !line.waiters.is_empty();
                     self.waiting -= 1;
                     // A request that was dropped meanwhile is about to leave.
                     let _ = waiter.start.send(());
                 }
             }
-            self.list(&flow, false);
+            self.list(&flow);
         }
     }
 
     /// Adds a flow to the rotation if it can use a token, or evicts it if it is unused.
-    fn list(&mut self, flow: &Flow, is_first: bool) {
+    fn list(&mut self, flow: &Flow) {
         let Some(line) = self.lines.get_mut(flow).filter(|line| !line.is_listed) else { return };
         if line.ready().is_some() {
             line.is_listed = true;
-            self.rotation.push(&flow.path(self.lines.hasher()), flow.clone(), is_first);
+            self.rotation.push(&flow.path(self.lines.hasher()), flow.clone());
         } else if line.is_unused() {
             self.lines.remove(flow);
         } else if !line.waiters.is_empty() {
@@ -252,7 +242,7 @@ impl Queue {
             if !std::mem::take(&mut line.has_moved) && was_idle && line.ready().is_none() {
                 line.doublings = (line.doublings + 1).min(DOUBLINGS_MAX);
             }
-            self.list(&flow, false);
+            self.list(&flow);
         }
     }
 
@@ -264,9 +254,6 @@ impl Queue {
             !line.is_unused()
         });
         self.rotation.retain(&|flow| self.lines.contains_key(flow));
-        if !self.is_engaged() {
-            self.arrivals.clear();
-        }
     }
 
     /// Returns the flow with the most waiting work, and the number of its requests.

@@ -1,6 +1,6 @@
-//! A bounded map from requests, which forgets the oldest ones.
+//! A bounded set of requests, which evicts the oldest ones.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 
 use ratequeue_limiter::RequestId;
@@ -8,39 +8,30 @@ use ratequeue_limiter::RequestId;
 /// At least this many requests are retained, and at most twice as many.
 const RETAINED: usize = 65_536;
 
-/// A hash of a request id, which is valid for one map.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(u64);
-
+/// Holds only the hashes of the request ids.
 #[derive(Debug, Default)]
-pub struct Recent<V> {
+pub struct Recent {
     hasher: RandomState,
-    newer: HashMap<Key, V>,
-    older: HashMap<Key, V>,
+    newer: HashSet<u64>,
+    older: HashSet<u64>,
 }
 
-impl<V> Recent<V> {
-    pub fn key(&self, request: &RequestId) -> Key {
-        Key(self.hasher.hash_one(request))
-    }
-
-    pub fn insert(&mut self, key: Key, value: V) {
+impl Recent {
+    pub fn insert(&mut self, request: &RequestId) {
         if self.newer.len() >= RETAINED {
             self.older = std::mem::take(&mut self.newer);
         }
-        self.newer.insert(key, value);
+        self.newer.insert(self.hasher.hash_one(request));
     }
 
-    pub fn contains(&self, key: Key) -> bool {
-        self.newer.contains_key(&key) || self.older.contains_key(&key)
+    pub fn contains(&self, request: &RequestId) -> bool {
+        let hash = self.hasher.hash_one(request);
+        self.newer.contains(&hash) || self.older.contains(&hash)
     }
 
-    pub fn remove(&mut self, key: Key) -> Option<V> {
-        let older = self.older.remove(&key);
-        self.newer.remove(&key).or(older)
-    }
-
-    pub fn clear(&mut self) {
-        (self.newer, self.older) = Default::default();
+    pub fn remove(&mut self, request: &RequestId) {
+        let hash = self.hasher.hash_one(request);
+        self.older.remove(&hash);
+        self.newer.remove(&hash);
     }
 }

@@ -26,18 +26,14 @@ impl<T> Rotation<T> {
         self.order.is_empty() && self.values.is_empty()
     }
 
-    /// Adds a value. A new branch takes the last turn of its level, or the next if `is_first`.
-    pub fn push(&mut self, path: &[u64], value: T, is_first: bool) {
+    /// Adds a value. A new branch takes the last turn of its level.
+    pub fn push(&mut self, path: &[u64], value: T) {
         let Some((label, rest)) = path.split_first() else { return self.values.push(value) };
         let branch = self.branches.entry(*label).or_insert_with(|| {
-            if is_first {
-                self.order.push_front(*label);
-            } else {
-                self.order.push_back(*label);
-            }
+            self.order.push_back(*label);
             Self::default()
         });
-        branch.push(rest, value, is_first);
+        branch.push(rest, value);
     }
 
     /// Removes the value whose turn it is.

@@ -1,9 +1,10 @@
-//! Detects a standing backlog on the request threads, and drives the queue while it is in use.
+//! Times the rounds of the request threads, and gives out the tokens of each round.
 //!
-//! A *probe* is a task that lets everything that is ready run before it. It sees a backlog if that
-//! takes long, and requests were handled meanwhile. The backlog stands if the next probes, which
-//! follow at once, see it too. A stall of the process delays only one probe, and a slow disk or a
-//! distant region delays none.
+//! A *round* is the time in which everything that is ready runs once. The watch measures it by
+//! yielding. A slow disk or a distant region lengthens no round, because no thread waits for them.
+//!
+//! While a round is too long, new acquires wait. Each later round then starts only as many of them as
+//! keep the rounds short. So a request that needs no turn waits for a few rounds at any load.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,27 +14,31 @@ use tokio::runtime::Handle;
 
 use super::Turns;
 use super::queue::Queue;
-use super::throttle::Throttle;
 
-/// A probe sees a backlog if it waits this long, and behind this many events.
-const BACKLOG_TIME: Duration = Duration::from_millis(50);
-const BACKLOG_EVENTS: u32 = 4;
-/// A backlog stands once probes in a row have waited behind this many events. A slow node sees
-/// shorter ones at any load.
-const STANDING_EVENTS: u32 = 48;
+/// A longer round is a backlog.
+pub const ROUND_MAX: Duration = Duration::from_millis(25);
+/// At most one round in each such interval is timed, and gets tokens.
+pub const INTERVAL: Duration = Duration::from_millis(10);
+/// The tokens grow by at most this factor in each round. They grow slowly, because much of the work for
+/// an acquire, such as its release, comes in later rounds.
+const GROWTH_MAX: f64 = 1.3;
+/// The lone requests that may start without a token in each round.
+const CREDIT: u32 = 2;
+/// Each round gets a token for so many responses, so that a flood of reads cannot stop all acquires.
+const RESPONSES_PER_TOKEN: u32 = 8;
 /// A thread's own queue overflows into the runtime's, which then has at least this many tasks.
 const OVERFLOW_TASKS: usize = 128;
-/// Without a backlog there is one probe for each token, within these bounds.
-const INTERVAL_MIN: Duration = Duration::from_millis(2);
-const INTERVAL_MAX: Duration = Duration::from_millis(25);
-/// A probe that is this quick has found the request threads idle.
+/// A round that is this quick, and has no responses, has found the request threads idle.
 const IDLE_TIME: Duration = Duration::from_millis(2);
-/// The throttle is removed when it has had no use for this long. The queue is swept as often.
-const CALM: Duration = Duration::from_secs(1);
+/// The time between two checks of the windows.
+const WIDEN_INTERVAL: Duration = Duration::from_millis(25);
+/// The time between two sweeps of the queue.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the watch unless it is running. It ends as soon as the queue is not in use.
 pub fn start(turns: &Arc<Turns>) {
     if !turns.is_watched.swap(true, Relaxed) {
+        turns.round.begin(Instant::now());
         tokio::spawn(run(Arc::clone(turns)));
     }
 }
@@ -41,114 +46,94 @@ pub fn start(turns: &Arc<Turns>) {
 async fn run(turns: Arc<Turns>) {
     let mut watch = Watch::new(Instant::now());
     loop {
-        let probe = probe(&turns).await;
-        let interval = turns.with_queue(|queue, now| {
-            watch.apply(queue, probe, now);
+        let round = time_round(&turns).await;
+        let pause = turns.with_queue(|queue, now| {
+            watch.apply(queue, round, now);
             let report = &turns.report;
             report.observe(queue.has_waiters(), now, || queue.heaviest());
-            let is_needed = probe.has_backlog() || queue.is_engaged() || report.is_overloaded();
+            let is_needed = queue.is_engaged() || report.is_overloaded();
+            let pause =
+                if is_needed { INTERVAL.saturating_sub(round.time) } else { Duration::ZERO };
+            turns.round.begin(now + pause);
             // Under the lock, so that a request that engages the queue sees it.
             turns.is_watched.store(is_needed, Relaxed);
-            is_needed.then(|| queue.throttle.map_or(INTERVAL_MAX, |it| it.token_interval()))
+            is_needed.then_some(pause)
         });
-        let Some(interval) = interval else { return };
-        if !probe.has_backlog() {
-            tokio::time::sleep(interval.clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
+        match pause {
+            None => return,
+            Some(Duration::ZERO) => {}
+            Some(pause) => tokio::time::sleep(pause).await,
         }
     }
 }
 
-/// The work that ran ahead of one probe.
+/// The work that ran ahead of the watch.
 #[derive(Debug, Clone, Copy)]
-pub struct Probe {
+pub struct Round {
     pub time: Duration,
-    pub events: u32,
-    /// The cost of the requests that asked for a turn.
-    pub arrived: u32,
+    pub responses: u32,
+    /// The cost of the acquires that were read since the last timed round.
+    pub read: u32,
 }
 
-impl Probe {
-    fn plus(self, next: Self) -> Self {
-        Self {
-            time: self.time + next.time,
-            events: self.events.saturating_add(next.events),
-            arrived: self.arrived.saturating_add(next.arrived),
-        }
-    }
-
-    fn is_idle(self) -> bool {
-        self.events == 0 && self.time < IDLE_TIME
-    }
-
-    fn has_backlog(self) -> bool {
-        self.time >= BACKLOG_TIME && self.events >= BACKLOG_EVENTS
-    }
-}
-
-async fn probe(turns: &Turns) -> Probe {
+async fn time_round(turns: &Turns) -> Round {
     let (began, metrics) = (Instant::now(), Handle::current().metrics());
-    let (events, arrived) = (turns.events.load(Relaxed), turns.arrived.load(Relaxed));
+    let responses = turns.responses.load(Relaxed);
     // The first yield polls the sockets, and the second runs the tasks that this has woken.
     tokio::task::yield_now().await;
     tokio::task::yield_now().await;
-    while metrics.global_queue_depth() >= OVERFLOW_TASKS && began.elapsed() < BACKLOG_TIME {
+    while metrics.global_queue_depth() >= OVERFLOW_TASKS && began.elapsed() < ROUND_MAX {
         tokio::task::yield_now().await;
     }
-    Probe {
-        time: began.elapsed(),
-        events: turns.events.load(Relaxed).wrapping_sub(events),
-        arrived: turns.arrived.load(Relaxed).wrapping_sub(arrived),
-    }
+    let responses = turns.responses.load(Relaxed).wrapping_sub(responses);
+    Round { time: began.elapsed(), responses, read: turns.read.swap(0, Relaxed) }
 }
 
-/// Sets the queue's throttle from the probes.
+/// Sets the queue's tokens from the rounds. This type is given its clock.
 #[derive(Debug)]
 pub struct Watch {
-    /// The sum of the probes in a row that have seen a backlog.
-    backlog: Option<Probe>,
-    probed: Instant,
-    throttle_used: Instant,
+    /// The tokens of the last round, or 0 if they were unlimited.
+    tokens: u32,
     swept: Instant,
-    /// When the windows were last checked, and whether all probes from then on were idle.
+    /// When the windows were last checked, and whether all rounds from then on were idle.
     widened: (Instant, bool),
 }
 
 impl Watch {
     pub fn new(now: Instant) -> Self {
-        Self { backlog: None, probed: now, throttle_used: now, swept: now, widened: (now, false) }
+        Self { tokens: 0, swept: now, widened: (now, false) }
     }
 
-    pub fn apply(&mut self, queue: &mut Queue, probe: Probe, now: Instant) {
-        let before = std::mem::replace(&mut self.probed, now);
-        let sum = self.backlog.map(|sum| sum.plus(probe)).filter(|_| probe.has_backlog());
-        self.backlog = sum.or(probe.has_backlog().then_some(probe));
-        let standing = sum.filter(|sum| sum.events >= STANDING_EVENTS);
-        let (is_standing, lacks_tokens) = (standing.is_some(), queue.lacks_tokens());
-        if let Some(sum) = standing {
-            let arrived_per_s = f64::from(sum.arrived) / sum.time.as_secs_f64();
-            let throttle = queue.throttle.get_or_insert(Throttle::new(arrived_per_s, now));
-            throttle.pause(probe.events.saturating_sub(probe.arrived), now);
-        } else if let Some(throttle) = queue.throttle.as_mut().filter(|_| !probe.has_backlog()) {
-            throttle.resume(now);
-            if lacks_tokens {
-                throttle.speed_up(now - before, probe.is_idle());
-            }
-        }
-        if is_standing || lacks_tokens {
-            self.throttle_used = now;
-        }
-        queue.throttle.take_if(|_| now - self.throttle_used >= CALM);
-        self.widened.1 &= probe.is_idle();
-        if now - self.widened.0 >= INTERVAL_MAX {
+    pub fn apply(&mut self, queue: &mut Queue, round: Round, now: Instant) {
+        let is_idle = round.responses == 0 && round.time < IDLE_TIME;
+        self.widened.1 &= is_idle;
+        if now - self.widened.0 >= WIDEN_INTERVAL {
             queue.widen(self.widened.1);
-            self.widened = (now, probe.is_idle());
+            self.widened = (now, is_idle);
         }
-        if now - self.swept >= CALM {
+        if now - self.swept >= SWEEP_INTERVAL {
             self.swept = now;
-            let token_interval = queue.throttle.map(|throttle| throttle.token_interval());
-            tracing::debug!(?token_interval, "acquires take turns");
             queue.sweep(now);
         }
-        queue.deal(now);
+
+        let is_long = round.time >= ROUND_MAX;
+        if is_long || queue.tokens.is_some() {
+            self.tokens = self.next_tokens(round, queue.tokens.unwrap_or(0));
+            (queue.tokens, queue.credit) = (Some(self.tokens), CREDIT);
+        }
+        queue.deal();
+        if round.time < ROUND_MAX / 2 && !queue.lacks_tokens() {
+            (self.tokens, queue.tokens) = (0, None);
+        }
+    }
+
+    /// Scales the tokens that a round has used, so that the next one takes [`ROUND_MAX`].
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it saturates")]
+    fn next_tokens(&self, round: Round, left: u32) -> u32 {
+        let used = if self.tokens == 0 { round.read } else { self.tokens.saturating_sub(left) };
+        let factor = ROUND_MAX.div_duration_f64(round.time).min(GROWTH_MAX);
+        let scaled = f64::from(used) * factor;
+        let tokens = if factor > 1.0 { scaled.ceil() } else { scaled } as u32;
+        tokens.max(1 + round.responses / RESPONSES_PER_TOKEN)
     }
 }

@@ -11,7 +11,7 @@ use super::pending::{Indexed, PendingItem, PendingLease, SEND_DELAY_MAX};
 use super::quotas::QuotaReader;
 use super::{AcquireItem, Acquired};
 use crate::node::peer_calls::Verdict;
-use crate::service::error::ServiceError;
+use crate::service::error::{Cause, ServiceError};
 use crate::service::relay::RemoteLeaseGuard;
 use crate::service::router::{Attempt, local};
 use crate::service::{Decided, Routed, Service, copies, warnings};
@@ -84,6 +84,8 @@ impl Service {
         let result = self.disarm(item, pending, reader).map_err(|mut error| {
             if let Some(group) = error.group.as_ref().filter(|_| error.is_limited()) {
                 error.quotas = reader.of_rejection(group, &item.acquire);
+            } else if matches!(*error.cause, Cause::Unavailable(SubmitError::Overloaded)) {
+                return self.unless_stalled(item.acquire.resource.as_str(), error);
             } else if let Some(member) = self.node.member() {
                 copies::explain_missing_setting(member, &mut error);
             }

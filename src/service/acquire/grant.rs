@@ -29,6 +29,7 @@ impl Service {
         item: &AcquireItem,
         started: Option<DisconnectGuard>,
     ) -> PendingItem {
+        let began = std::time::Instant::now();
         let result = self.route(item, started).await;
         let remote = match &result {
             Ok(Routed::Relayed(reply)) if !item.context.can_retry => {
@@ -42,7 +43,11 @@ impl Service {
             }
             Ok(_) | Err(_) => None,
         };
-        PendingItem { result, remote, refreshes: 0 }
+        let pending = PendingItem { result, remote, refreshes: 0 };
+        if pending.is_undecided() {
+            self.record_undecided(&item.acquire.resource, began);
+        }
+        pending
     }
 
     /// Runs [`Service::await_grant`] in a task. A relay without an idempotency key continues after a
@@ -60,16 +65,16 @@ impl Service {
             let _turn = tokio::select! {
                 biased;
                 _ = &mut disconnected => return None,
-                turn = service.take_relay_turn(item) => turn,
+                turn = service.take_relay_turn(item) => match turn {
+                    Ok(turn) => turn,
+                    Err(shed) => return Some((at, PendingItem::failed(shed))),
+                },
             };
             let pending = tokio::select! {
                 biased;
                 pending = service.await_grant(item, None) => pending,
                 _ = disconnected, if item.context.can_retry => return None,
             };
-            if pending.is_rejected() {
-                service.give_way(item).await;
-            }
             Some((at, pending))
         });
         async move {

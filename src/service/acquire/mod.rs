@@ -13,6 +13,9 @@
 //! another region. The first is granted in step 1, the second in step 2, and the third is relayed in
 //! step 3. If that takes 100 ms, step 4 checks the first two again, because they may have expired.
 //!
+//! A cleanup by key takes steps 2 to 4 with another command. If the group has stalled, a request with a
+//! deadline ends early ([`stall`]).
+//!
 //! Invariants:
 //!
 //! - A guard is responsible for each lease until step 4, so dropping a request at any `await` counts
@@ -23,22 +26,25 @@ mod deliver;
 mod grant;
 mod pending;
 mod quotas;
+mod stall;
 mod start;
 mod turn;
 
+use std::pin::pin;
 use std::slice;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use ratequeue_api::acquire::Cancel;
 use ratequeue_limiter::{Acquire, LeaseView, Quotas};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::batch::Batcher;
+use super::error::ServiceError;
 use super::router::Attempt;
 use super::{RequestContext, Service};
 use crate::auth::KeySlot;
-use crate::node::overload::SLICE_ITEMS;
 pub(super) use deliver::REFRESHES_MAX;
 use pending::{Indexed, PendingItem, catch_up};
 use quotas::QuotaReader;
@@ -52,6 +58,10 @@ pub struct AcquireItem {
     pub context: RequestContext,
     /// A lease that is still waiting at this time is returned as waiting.
     pub hold_until: Instant,
+    /// Set for the cleanup of an earlier attempt.
+    pub cancel: Option<Cancel>,
+    /// The request's connection has waited for a turn, which counts as the request's.
+    pub has_waited: bool,
     /// Counts the item against its API key's concurrent requests until it is dropped.
     pub _key_slot: Option<KeySlot>,
 }
@@ -71,17 +81,18 @@ impl Service {
     /// # Errors
     /// The acquire was rejected, or its group is unavailable.
     pub async fn acquire(&self, item: &AcquireItem) -> Attempt<Acquired> {
-        let mut results = [(0, self.decide(item).await)];
+        let admission = self.take_turn(slice::from_ref(item), item.has_waited).await?;
+        let mut results =
+            [(0, self.until_stalled(item, pin!(self.decide(item, admission))).await?)];
         catch_up(&results).await;
         self.refresh_stale(slice::from_ref(item), &mut results).await;
         let [(_, pending)] = results;
         self.deliver(item, pending, &mut QuotaReader::default())
     }
 
-    /// Steps 0 to 3 of a single acquire. Step 3 is boxed to keep the future of an immediate grant small.
-    async fn decide(&self, item: &AcquireItem) -> PendingItem {
-        let mut admission = self.take_turn(slice::from_ref(item)).await;
-        let local = match self.start(item, &admission) {
+    /// Steps 1 to 3 of a single acquire. Step 3 is boxed to keep the future of an immediate grant small.
+    async fn decide(&self, item: &AcquireItem, mut admission: Admission<'_>) -> PendingItem {
+        let local = match self.start(item) {
             Start::Done(pending) => return pending,
             Start::Local(member, group) => Some((member, group)),
             Start::Unrouted => None,
@@ -89,63 +100,65 @@ impl Service {
         let Some((member, group)) = local else {
             return Box::pin(self.await_routed(item, &mut admission)).await;
         };
-        let (guard, is_rejected) = {
+        let guard = {
             let submitted = item.submit(member, group).await;
             self.count_decisions(&admission, [&submitted]);
             match submitted {
                 Submitted::Granted(pending) => return pending,
-                Submitted::Rejected(guard) => (Some(guard), true),
-                Submitted::Unfinished(guard) => (Some(guard), false),
+                Submitted::Rejected(guard) | Submitted::Unfinished(guard) => Some(guard),
             }
         };
-        if is_rejected {
-            Box::pin(self.give_way(item)).await;
-        }
         admission.end();
         Box::pin(self.await_grant(item, guard)).await
     }
 
     /// As [`Service::acquire`] for each item. Calls `respond` with each item's position and result, in
     /// any order. It omits an item whose task has panicked.
+    ///
+    /// # Errors
+    /// The batch was shed, or the group of its first item has stalled.
     pub async fn acquire_all(
         &self,
         items: Arc<[AcquireItem]>,
         mut respond: impl FnMut(usize, Attempt<Acquired>),
-    ) {
-        let mut admission = self.take_turn(&items).await;
+    ) -> Result<(), ServiceError> {
+        let Some(first) = items.first() else { return Ok(()) };
+        let admission = self.take_turn(&items, first.has_waited).await?;
+        let mut results =
+            self.until_stalled(first, pin!(self.decide_all(&items, admission))).await?;
+        catch_up(&results).await;
+
+        self.refresh_stale(&items, &mut results).await;
+        let mut reader = QuotaReader::default();
+        for (at, pending) in results {
+            let Some(item) = items.get(at) else { continue };
+            respond(at, self.deliver(item, pending, &mut reader));
+        }
+        Ok(())
+    }
+
+    /// Steps 1 to 3 of a batch.
+    async fn decide_all(
+        &self,
+        items: &Arc<[AcquireItem]>,
+        mut admission: Admission<'_>,
+    ) -> Vec<Indexed> {
         let mut results = Vec::with_capacity(items.len());
         let (mut batcher, mut unrouted) = (Batcher::new(), Vec::new());
         for (at, item) in items.iter().enumerate() {
-            match self.start(item, &admission) {
+            match self.start(item) {
                 Start::Done(pending) => results.push((at, pending)),
                 Start::Local(member, group) => item.add_to(&mut batcher, member, group, at),
-                Start::Unrouted => unrouted.push(self.spawn_await_grant(&items, at)),
+                Start::Unrouted => unrouted.push(self.spawn_await_grant(items, at)),
             }
-            self.yield_between_slices(&items, at + 1).await;
         }
 
         let frames = batcher.submit(InFlight::on_decision);
-        let frames = frames.into_iter().map(|frame| self.await_frame(&items, frame, &admission));
+        let frames = frames.into_iter().map(|frame| self.await_frame(items, frame, &admission));
         results.extend(join_all(frames).await.into_iter().flatten());
         admission.end();
         results.extend(join_all(unrouted).await.into_iter().flatten());
-        catch_up(&results).await;
-
-        let mut deliver = |(at, pending): Indexed, reader: &mut _| {
-            let Some(item) = items.get(at) else { return };
-            respond(at, self.deliver(item, pending, reader));
-        };
-        // A rejection cannot go stale, so other requests may run between these.
-        let rejected: Vec<_> =
-            results.extract_if(.., |(_, pending)| pending.is_rejected()).collect();
-        let mut reader = QuotaReader::default();
-        for (done, rejection) in (1..).zip(rejected) {
-            deliver(rejection, &mut reader);
-            self.yield_between_slices(&items, done).await;
-        }
-        self.refresh_stale(&items, &mut results).await;
-        let mut reader = QuotaReader::default();
-        results.into_iter().for_each(|result| deliver(result, &mut reader));
+        results
     }
 
     /// Waits for the decisions of one group, and for the grants of its unfinished items.
@@ -158,30 +171,17 @@ impl Service {
         let decided = frame.await.unwrap_or_default();
         self.count_decisions(admission, decided.iter().map(|(_, submitted)| submitted));
         let mut done = Vec::with_capacity(decided.len());
-        let (mut unfinished, mut rejected) = (Vec::new(), Vec::new());
+        let mut unfinished = Vec::new();
         for (at, submitted) in decided {
-            let finish = |guard| {
-                let item = items.get(at)?;
-                Some(Box::pin(async move { (at, self.await_grant(item, Some(guard)).await) }))
-            };
             match submitted {
                 Submitted::Granted(pending) => done.push((at, pending)),
-                Submitted::Rejected(guard) => rejected.extend(finish(guard)),
-                Submitted::Unfinished(guard) => unfinished.extend(finish(guard)),
+                Submitted::Rejected(guard) | Submitted::Unfinished(guard) => {
+                    let finish = async move |item| (at, self.await_grant(item, Some(guard)).await);
+                    unfinished.extend(items.get(at).map(|item| Box::pin(finish(item))));
+                }
             }
         }
-        // A few rejections need a second command, for which slices would wait one after another.
-        let slice_items = if self.node.turns.is_engaged() { SLICE_ITEMS } else { usize::MAX };
-        let in_slices = async {
-            let (mut rest, mut results) = (rejected.into_iter(), Vec::new());
-            while rest.len() > 0 {
-                results.extend(join_all(rest.by_ref().take(slice_items)).await);
-                self.yield_between_slices(items, results.len()).await;
-            }
-            results
-        };
-        let (unfinished, rejected) = tokio::join!(join_all(unfinished), in_slices);
-        done.extend(unfinished.into_iter().chain(rejected));
+        done.extend(join_all(unfinished).await);
         done
     }
 }

@@ -8,6 +8,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::node::peer_calls::Verdict;
 use crate::service::disconnect::DisconnectGuard;
+use crate::service::error::ServiceError;
 use crate::service::relay::{RemoteLeaseGuard, whole_ms};
 use crate::service::router::Attempt;
 use crate::service::{Decided, Routed};
@@ -74,11 +75,11 @@ impl PendingItem {
 
     /// The result of an item whose outcome is unknown.
     pub fn unknown() -> Self {
-        Self::failed(SubmitError::UnknownOutcome)
+        Self::failed(SubmitError::UnknownOutcome.into())
     }
 
-    pub fn failed(error: SubmitError) -> Self {
-        Self::new(Err(error.into()))
+    pub fn failed(error: ServiceError) -> Self {
+        Self::new(Err(error))
     }
 
     pub fn is_rejected(&self) -> bool {
@@ -88,6 +89,15 @@ impl PendingItem {
                 matches!(reply.verdict, Verdict::Refused | Verdict::NotFound)
             }
             Err(error) => error.is_refusal(),
+        }
+    }
+
+    /// Returns true if the item has failed without a decision.
+    pub fn is_undecided(&self) -> bool {
+        match &self.result {
+            Ok(Routed::Local(_)) => false,
+            Ok(Routed::Relayed(reply)) => reply.is_waiting().is_none(),
+            Err(error) => !error.is_refusal(),
         }
     }
 

@@ -2,13 +2,15 @@
 //!
 //! Most acquires are granted here, without routing and without a future of their own.
 
-use ratequeue_limiter::{FastRequest, LeaseView, Miss, Phase, Reply};
-use ratequeue_raft::{Applied, Group, SubmitError};
+use ratequeue_api::acquire::Cancel;
+use ratequeue_limiter::{
+    Acquire, Command, FastRequest, LEVEL_EDITS, LeaseView, Miss, Phase, Reply, State, Withdraw,
+};
+use ratequeue_raft::{Applied, Group};
 use tokio::time::Instant;
 
 use super::AcquireItem;
 use super::pending::{PendingItem, age};
-use super::turn::Admission;
 use crate::node::Member;
 use crate::node::holders::Holders;
 use crate::service::Service;
@@ -20,7 +22,7 @@ use crate::service::router::placement_of;
 /// The result of [`Service::start`].
 #[allow(clippy::large_enum_variant, reason = "a box would allocate for every fast grant")]
 pub enum Start<'a> {
-    /// The item was granted from a block, or shed.
+    /// The item was granted from a block.
     Done(PendingItem),
     /// A local group has its resource.
     Local(&'a Member, &'a Group),
@@ -48,13 +50,15 @@ pub struct InFlight {
 
 impl Service {
     /// Grants an item from a block, or finds the local group of its resource.
-    pub(super) fn start(&self, item: &AcquireItem, admission: &Admission<'_>) -> Start<'_> {
-        if self.sheds(admission, item) {
-            return Start::Done(PendingItem::failed(SubmitError::Overloaded));
-        }
+    pub(super) fn start(&self, item: &AcquireItem) -> Start<'_> {
         let AcquireItem { acquire, context, .. } = item;
         let member = self.node.joined_member().ok().filter(|_| !self.node.is_stopping());
         let Some(member) = member else { return Start::Unrouted };
+        if item.cancel.is_some() {
+            // A fast grant of the same key must become a lease first.
+            let is_unsettled = member.holders.iter().any(|it| it.is_unsettled(acquire));
+            return if is_unsettled { Start::Unrouted } else { Start::of(member, acquire) };
+        }
 
         let (owner, call) = (context.caller.key_id(), new_call());
         let request = FastRequest { acquire, owner, call, is_keyed: context.can_retry };
@@ -72,16 +76,34 @@ impl Service {
             }
             Some((_, Err(Miss::Unsettled))) => Start::Unrouted,
             Some((group, Err(_))) if acquire.alternatives.is_empty() => Start::Local(member, group),
-            Some(_) | None => {
-                let placement = placement_of(member, acquire).ok().flatten();
-                let group = placement.and_then(|at| member.group_of(&at));
-                group.map_or(Start::Unrouted, |group| Start::Local(member, group))
-            }
+            Some(_) | None => Start::of(member, acquire),
         }
     }
 }
 
+impl<'a> Start<'a> {
+    fn of(member: &'a Member, acquire: &Acquire) -> Self {
+        let placement = placement_of(member, acquire).ok().flatten();
+        let group = placement.and_then(|at| member.group_of(&at));
+        group.map_or(Self::Unrouted, |group| Self::Local(member, group))
+    }
+}
+
 impl AcquireItem {
+    /// Builds the item's command. If a cleanup cannot leave a marker, it repeats the acquire instead, and
+    /// its client releases the lease. That also stops a late original.
+    fn command(&self, member: &Member, guard: &DisconnectGuard) -> Command {
+        let can_mark =
+            |state: &State| state.feature_level() >= LEVEL_EDITS && state.has_marker_space();
+        match self.cancel.filter(|_| guard.group.read(can_mark)) {
+            Some(cancel) => {
+                let (acquire, is_shared) = (self.acquire.clone(), cancel == Cancel::Shared);
+                Command::Withdraw(Box::new(Withdraw { acquire, is_shared }))
+            }
+            None => guard.command(member, &self.acquire),
+        }
+    }
+
     /// Submits the item's command on its own, and waits for the decision.
     pub(super) async fn submit(&self, member: &Member, group: &Group) -> Submitted {
         let mut guard = self.submission(member, group);
@@ -92,7 +114,7 @@ impl AcquireItem {
     /// Returns a guard that submits the item's command when it is asked for the decision.
     pub(super) fn submission(&self, member: &Member, group: &Group) -> DisconnectGuard {
         let guard = DisconnectGuard::new(group, self.context.can_retry);
-        let submission = Submission::new(group, guard.command(member, &self.acquire));
+        let submission = Submission::new(group, self.command(member, &guard));
         guard.track(submission)
     }
 
@@ -105,7 +127,7 @@ impl AcquireItem {
         at: usize,
     ) {
         let guard = DisconnectGuard::new(group, self.context.can_retry);
-        let command = guard.command(member, &self.acquire);
+        let command = self.command(member, &guard);
         batcher.push(group, command, InFlight { at, guard });
     }
 }

@@ -23,8 +23,13 @@ impl Fsyncs {
 
     /// Estimates how long the next fsync takes. A single stall that has ended does not count.
     pub fn expected(&self) -> Duration {
+        self.usual().max(self.pending())
+    }
+
+    /// Returns the shorter of the last two completed fsyncs.
+    pub fn usual(&self) -> Duration {
         let [last, before] = self.latest;
-        last.min(before).max(self.pending())
+        last.min(before)
     }
 
     pub(super) fn record_completion(&mut self) {

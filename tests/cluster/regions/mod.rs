@@ -2,6 +2,7 @@
 //!
 //! `wan` builds the network: one namespace per region, with latency and partitions between them.
 
+mod cancel;
 mod closing;
 mod copies;
 mod creation;
