@@ -7,7 +7,8 @@
 //! - The request threads are behind. The [`watch`] notices that, and then gives out only as many turns
 //!   as those threads can serve.
 //! - Many acquires are undecided, and most acquires of this [`Flow`] are being rejected. The flow may
-//!   then have only one batch's worth undecided. The relayed items of batches are held in the same way.
+//!   then have only one batch's worth undecided, and its single rejections
+//!   [give way](Turns::give_way) to all other work. The relayed items of batches get such a window too.
 //!
 //! For example, a node can serve 100 acquires a second. One lane sends 500, and another sends 10. The
 //! second lane is served at once, and the first gets the other 90. Its remaining requests wait here,
@@ -39,6 +40,7 @@ use tokio::sync::oneshot;
 use crate::telemetry::overload::OverloadReport;
 use clock::RoundClock;
 pub use flow::Flow;
+pub use queue::Stage;
 use queue::{Arrival, Decisions, Queue};
 use recent::Recent;
 
@@ -53,16 +55,6 @@ const WINDOW_INTERVAL: Duration = Duration::from_millis(10);
 /// a new connection, and again to send a rejection.
 const REJECTION_TIME: Duration = watch::ROUND_MAX.saturating_mul(5);
 
-/// How far a request has been handled.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
-    /// It is still in the socket of a new connection.
-    Unread,
-    Read,
-    /// It has been read after a turn, so it has one token.
-    Admitted,
-}
-
 /// The turns of a node.
 #[derive(Debug, Default)]
 pub struct Turns {
@@ -70,6 +62,8 @@ pub struct Turns {
     queue: Mutex<Queue>,
     /// The requests whose leases wait in another region. Their polls need no turn.
     relayed_waiters: Mutex<Recent>,
+    /// Lets the flows that repeat continue one rejection at a time.
+    repeating: tokio::sync::Mutex<()>,
     /// Copies of the queue's state, so that a request without a backlog takes no lock.
     is_engaged: AtomicBool,
     is_throttled: AtomicBool,
@@ -112,6 +106,17 @@ impl Turns {
         self.responses.fetch_add(1, Relaxed);
     }
 
+    /// If the flow repeats, waits until all other work that is ready has run. However many requests wait
+    /// here, only one continues before the sockets are polled again.
+    pub async fn give_way(&self, flow: impl FnOnce() -> Flow) {
+        if self.is_engaged() && self.queue.lock().repeats(&flow()) {
+            // The threads are not idle, so the flow's window must not widen.
+            self.count_response();
+            let _alone = self.repeating.lock().await;
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Records whether the lease of a relayed request is waiting.
     pub fn record_relayed(&self, request: &RequestId, is_waiting: bool) {
         let mut waiters = self.relayed_waiters.lock();
@@ -143,9 +148,8 @@ impl Turns {
         let cost = u32::try_from(1 + items.saturating_sub(1) / ITEMS_PER_TOKEN).unwrap_or(WINDOW);
         self.undecided.fetch_add(cost, Relaxed);
         self.read.fetch_add(if stage == Stage::Unread { 0 } else { cost }, Relaxed);
-        let enter = |queue: &mut Queue, _| {
-            queue.applies_to(&flow).then(|| queue.enter(&flow, cost, stage == Stage::Admitted))
-        };
+        let enter =
+            |queue: &mut Queue, _| queue.applies_to(&flow).then(|| queue.enter(&flow, cost, stage));
         let entry = may_wait.then(|| self.with_queue(enter)).flatten();
         let (arrival, start) = entry.map_or((None, None), |it| (Some(it.arrival), it.start));
         Some(Turn { turns: self, flow, cost, arrival, start })

@@ -12,8 +12,22 @@ use tokio::sync::oneshot;
 use super::flow::Flow;
 use super::rotation::Rotation;
 
-/// Numbers the requests in the order of their arrival.
-pub type Arrival = u64;
+/// How far a request has been handled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// It is still in the socket of a new connection.
+    Unread,
+    Read,
+    /// It has been read after a turn, so it has one token.
+    Admitted,
+}
+
+/// Identifies a request in its flow. Those that have been read sort last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Arrival {
+    is_read: bool,
+    number: u64,
+}
 
 /// A flow repeats once it has this many more rejections than grants. It counts up to twice as many.
 const REJECTIONS_MIN: u32 = 32;
@@ -34,6 +48,10 @@ struct Line {
     undecided: u32,
     /// The flow is in the rotation.
     is_listed: bool,
+    /// A request has left without a turn since the line was last empty. The oldest requests are then
+    /// near their deadlines too, and their responses would come too late. Requests that have been read
+    /// go before unread ones, so that the reading is not wasted.
+    is_newest_first: bool,
     repeats: Option<Repeats>,
     /// The window is doubled this many times, because commits are slower than it assumes.
     doublings: u32,
@@ -69,7 +87,13 @@ pub struct Decisions {
 
 impl Line {
     fn next(&self) -> Option<(Arrival, u32)> {
-        self.waiters.first_key_value().map(|(arrival, waiter)| (*arrival, waiter.cost))
+        let next = if self.is_newest_first {
+            self.waiters.last_key_value()
+        } else {
+            let read = self.waiters.range(Arrival { is_read: true, number: 0 }..).next();
+            read.into_iter().chain(self.waiters.first_key_value()).min_by_key(|(it, _)| it.number)
+        };
+        next.map(|(arrival, waiter)| (*arrival, waiter.cost))
     }
 
     /// Returns the most undecided cost, if the flow repeats.
@@ -111,7 +135,7 @@ pub struct Queue {
     held: BTreeSet<Flow>,
     /// The requests of unused flows that may still start in this round without a token.
     pub credit: u32,
-    arrivals: Arrival,
+    arrivals: u64,
     waiting: usize,
 }
 
@@ -126,6 +150,10 @@ impl Queue {
         self.tokens.is_some() || self.lines.contains_key(flow)
     }
 
+    pub fn repeats(&self, flow: &Flow) -> bool {
+        self.lines.get(flow).is_some_and(|line| line.window().is_some())
+    }
+
     pub fn has_waiters(&self) -> bool {
         self.waiting > 0
     }
@@ -135,11 +163,12 @@ impl Queue {
         !self.rotation.is_empty()
     }
 
-    /// Adds a request, which must [leave](Self::leave) again. `has_token` means that it has already
-    /// waited for one token, as a new connection.
-    pub fn enter(&mut self, flow: &Flow, cost: u32, has_token: bool) -> Entry {
+    /// Adds a request, which must [leave](Self::leave) again.
+    pub fn enter(&mut self, flow: &Flow, cost: u32, stage: Stage) -> Entry {
         self.arrivals += 1;
-        let (arrival, line) = (self.arrivals, self.lines.entry(flow.clone()).or_default());
+        let arrival = Arrival { is_read: stage != Stage::Unread, number: self.arrivals };
+        let (line, has_token) =
+            (self.lines.entry(flow.clone()).or_default(), stage == Stage::Admitted);
         // A lone request need not wait for its flow's place in the rotation.
         let borrows = !has_token && self.credit > 0 && line.is_unused();
         if cost == 1 && (has_token || borrows) && line.has_room(cost) {
@@ -160,6 +189,7 @@ impl Queue {
         let Some(line) = self.lines.get_mut(flow) else { return };
         if line.waiters.remove(&arrival).is_some() {
             self.waiting -= 1;
+            line.is_newest_first = !line.waiters.is_empty();
         } else {
             line.undecided = line.undecided.saturating_sub(cost);
         }
@@ -212,6 +242,7 @@ impl Queue {
                     line.tokens -= cost;
                     line.undecided += cost;
                     line.has_moved = true;
+                    line.is_newest_first &= !line.waiters.is_empty();
                     self.waiting -= 1;
                     // A request that was dropped meanwhile is about to leave.
                     let _ = waiter.start.send(());

@@ -51,8 +51,9 @@ fn keys_share_the_turns_equally_and_so_do_their_resources_and_lanes() {
                 for lane in 0..lanes {
                     let flow = flow(key.into(), resource.into(), lane.into());
                     let cost = rng.random_range(1..=8);
-                    let entries: Vec<_> =
-                        (0..=TOKENS / cost).map(|_| queue.enter(&flow, cost, false)).collect();
+                    let entries: Vec<_> = (0..=TOKENS / cost)
+                        .map(|_| queue.enter(&flow, cost, Stage::Read))
+                        .collect();
                     flows.push((TOKENS / (keys * resources * lanes), cost, entries));
                 }
             }
@@ -68,11 +69,50 @@ fn keys_share_the_turns_equally_and_so_do_their_resources_and_lanes() {
 }
 
 #[test]
+fn the_newest_request_that_has_been_read_goes_first_while_requests_miss_their_turns() {
+    let (mut queue, a) = (throttled(), flow(0, 0, 0));
+    let stages = [Stage::Unread, Stage::Read, Stage::Read, Stage::Read, Stage::Unread];
+    let [mut first, gone, mut old, mut new, mut unread] = stages.map(|it| queue.enter(&a, 1, it));
+    deal(&mut queue, 1);
+    assert!(has_started(&mut first));
+    queue.leave(&a, gone.arrival, 1);
+    deal(&mut queue, 1);
+    assert_eq!([&mut old, &mut new, &mut unread].map(has_started), [false, true, false]);
+
+    deal(&mut queue, 2);
+    let [mut old, mut new] = [(); 2].map(|()| queue.enter(&a, 1, Stage::Read));
+    deal(&mut queue, 1);
+    assert_eq!([&mut old, &mut new, &mut unread].map(has_started), [true, false, true]);
+}
+
+#[tokio::test]
+async fn the_rejections_of_a_retry_loop_together_get_one_step_for_each_step_of_another_request() {
+    const STEPS: u32 = 20;
+    let (turns, rejections) = (Arc::<Turns>::default(), Arc::<AtomicU32>::default());
+    turns.with_queue(|queue, now| queue.hold(&flow(0, 0, 0), WINDOW, now));
+    for _ in 0..16 {
+        let (turns, rejections) = (Arc::clone(&turns), Arc::clone(&rejections));
+        tokio::spawn(async move {
+            loop {
+                turns.give_way(|| flow(0, 0, 0)).await;
+                rejections.fetch_add(1, Relaxed);
+            }
+        });
+    }
+    for _ in 0..STEPS {
+        assert!(turns.give_way(|| flow(0, 0, 1)).now_or_never().is_some());
+        tokio::task::yield_now().await;
+    }
+    let rejections = rejections.load(Relaxed);
+    assert!((STEPS / 2..=STEPS + 1).contains(&rejections), "{rejections} rejections");
+}
+
+#[test]
 fn only_lone_requests_start_on_credit() {
     let mut queue = throttled();
-    let mut first = queue.enter(&flow(0, 0, 0), 1, false);
+    let mut first = queue.enter(&flow(0, 0, 0), 1, Stage::Read);
     queue.credit = 2;
-    let mut later = [0, 1, 1, 2, 3].map(|lane| queue.enter(&flow(0, 0, lane), 1, false));
+    let mut later = [0, 1, 1, 2, 3].map(|lane| queue.enter(&flow(0, 0, lane), 1, Stage::Read));
     assert!(!has_started(&mut first));
     assert_eq!(later.each_mut().map(has_started), [false, true, false, true, false]);
 }
@@ -81,14 +121,14 @@ fn only_lone_requests_start_on_credit() {
 fn flows_whose_clients_have_gone_take_no_turns_and_no_memory() {
     let mut queue = throttled();
     for lane in 0..1_000 {
-        let entry = queue.enter(&flow(0, 0, lane), 1, false);
+        let entry = queue.enter(&flow(0, 0, lane), 1, Stage::Read);
         queue.leave(&flow(0, 0, lane), entry.arrival, 1);
     }
-    let mut live = queue.enter(&flow(0, 0, 1_000), 1, false);
+    let mut live = queue.enter(&flow(0, 0, 1_000), 1, Stage::Read);
     deal(&mut queue, 1);
     assert!(has_started(&mut live));
 
-    let gone = queue.enter(&flow(0, 1, 0), 1, false);
+    let gone = queue.enter(&flow(0, 1, 0), 1, Stage::Read);
     queue.leave(&flow(0, 1, 0), gone.arrival, 1);
     queue.leave(&flow(0, 0, 1_000), live.arrival, 1);
     queue.sweep(Instant::now());
@@ -125,7 +165,7 @@ async fn only_rejections_under_a_backlog_hold_a_flow_to_one_batch() {
 fn grants_end_the_hold_on_a_flow() {
     let (mut queue, a, now) = (Queue::default(), flow(0, 0, 0), Instant::now());
     queue.count(&a, Decisions { accepted: 0, rejected: 256, window: Some(WINDOW) }, now);
-    let [first, mut second, mut third] = [(); 3].map(|()| queue.enter(&a, WINDOW, false));
+    let [first, mut second, mut third] = [(); 3].map(|()| queue.enter(&a, WINDOW, Stage::Read));
     assert_eq!(queue.heaviest(), Some((a.clone(), 2)));
     queue.count(&a, Decisions { accepted: 256, rejected: 0, window: None }, now);
     queue.leave(&a, first.arrival, WINDOW);
@@ -138,7 +178,7 @@ fn a_window_widens_only_while_the_node_waits_for_commits() {
         let (mut queue, a, mut now) = (Queue::default(), flow(0, 0, 0), Instant::now());
         let mut watch = Watch::new(now);
         queue.hold(&a, WINDOW, now);
-        let mut entries: Vec<_> = (0..64).map(|_| queue.enter(&a, WINDOW, false)).collect();
+        let mut entries: Vec<_> = (0..64).map(|_| queue.enter(&a, WINDOW, Stage::Read)).collect();
         for ms in 1..=300 {
             now += MS;
             if ms % commit_ms == 0 {
@@ -161,7 +201,7 @@ fn a_short_stall_barely_slows_a_quick_node() {
 #[test]
 fn a_flood_of_other_requests_leaves_acquires_a_share() {
     let (mut queue, a, now) = (throttled(), flow(0, 0, 0), Instant::now());
-    let mut entries: Vec<_> = (0..1_000).map(|_| queue.enter(&a, 1, false)).collect();
+    let mut entries: Vec<_> = (0..1_000).map(|_| queue.enter(&a, 1, Stage::Read)).collect();
     Watch::new(now).apply(&mut queue, Round { time: 500 * MS, responses: 800, read: 0 }, now);
     assert_eq!(entries.iter_mut().map(has_started).filter(|it| *it).count(), 101);
 }
@@ -198,7 +238,7 @@ fn the_tokens_keep_the_thread_busy_and_its_rounds_short_and_end_with_the_surge()
             }
             while due >= 1.0 {
                 due -= 1.0;
-                let entry = queue.enter(&a, 1, false);
+                let entry = queue.enter(&a, 1, Stage::Read);
                 waiting.insert(entry.arrival, (now, entry));
             }
             watch.apply(&mut queue, Round { time, responses, read: 0 }, now);

@@ -100,14 +100,18 @@ impl Service {
         let Some((member, group)) = local else {
             return Box::pin(self.await_routed(item, &mut admission)).await;
         };
-        let guard = {
+        let (guard, is_rejected) = {
             let submitted = item.submit(member, group).await;
             self.count_decisions(&admission, [&submitted]);
             match submitted {
                 Submitted::Granted(pending) => return pending,
-                Submitted::Rejected(guard) | Submitted::Unfinished(guard) => Some(guard),
+                Submitted::Rejected(guard) => (Some(guard), true),
+                Submitted::Unfinished(guard) => (Some(guard), false),
             }
         };
+        if is_rejected {
+            Box::pin(self.give_way(item)).await;
+        }
         admission.end();
         Box::pin(self.await_grant(item, guard)).await
     }

@@ -113,7 +113,15 @@ impl Service {
         if let Some(turn) = &admission.turn {
             turn.count((!is_rejected).into(), is_rejected.into(), || self.relay_time());
         }
+        if is_rejected {
+            self.give_way(item).await;
+        }
         pending
+    }
+
+    /// Lets other requests run before a rejection is handled, if its flow is a retry loop.
+    pub(super) async fn give_way(&self, item: &AcquireItem) {
+        self.node.turns.give_way(|| item.flow()).await;
     }
 
     /// Returns the time for which a command waits for the disk and the network, also behind the entry
