@@ -59,7 +59,7 @@ pub struct Args {
     /// Maximum time in the queue; the resource's own maximum also applies
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration)]
     pub(crate) wait: Duration,
-    /// Behavior while no node responds: deny, allow, or local=FRACTION to enforce that share of
+    /// Behavior during an outage of the cluster: deny, allow, or local=FRACTION to enforce that share of
     /// the last known limits in this process
     #[arg(long, value_name = "CHOICE", default_value = "deny", value_parser = on_unavailable)]
     pub(crate) on_unavailable: OnUnavailable,
