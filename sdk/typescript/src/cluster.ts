@@ -20,7 +20,7 @@ import type { Settings } from "./settings.js";
 import { Cancellation, now, type Signal, sleep } from "./time.js";
 import { type Call, codeOf, type NoReply, type Reply, Transport } from "./transport.js";
 import { checkResource, isObject } from "./validate.js";
-import { RetryWindow } from "./window.js";
+import { PROBE_MS, RetryWindow } from "./window.js";
 import { outliveRequest } from "./workerd.js";
 
 const BACKOFF_MS = { min: 20, max: 1000 };
@@ -115,10 +115,13 @@ export class Cluster {
     let { first } = options;
     const start = (first?.sentAt ?? now()) + (call.holdMs ?? 0);
     const window = new RetryWindow(start, budgetMs, until, acquire?.until);
+    // A node that responds after a timeout is slow, not hung. Attempts are then prolonged.
+    const timedOutAt = new Map<string, number>();
 
     for (let leftMs = budgetMs; ; first = undefined) {
       const holdMs = call.holdMs ?? 0;
-      const allowed = attemptMs(leftMs, share);
+      const isProlonged = [...timedOutAt].some(([url, at]) => this.#transport.respondedSince(url, at));
+      const allowed = isProlonged ? ATTEMPT_MS.max : attemptMs(leftMs, share);
       // A rushed last attempt could time out and turn a certain "no effect" into an unknown outcome.
       const isRushed = allowed <= ATTEMPT_MS.fair && failures.wereRejections;
       const limit = holdMs + (isRushed ? ATTEMPT_MS.last : allowed);
@@ -143,7 +146,14 @@ export class Cluster {
       options.onFailure?.(error);
       // The rounds of retries must end on time, so that the process can exit between them.
       const expectedEnd = options.detached ? Infinity : sentAt + timeoutMs;
-      const respondedAt = () => (timedOut ? this.#transport.respondedSince(url, sentAt) : undefined);
+      const since = isProlonged ? Math.max(sentAt, now() - PROBE_MS) : sentAt;
+      const respondedAt = () => (timedOut ? this.#transport.respondedSince(url, since) : undefined);
+      if (isProlonged && timedOut) {
+        window.awaitProbe();
+        timedOutAt.clear();
+      }
+      if (timedOut && acquire?.hasFallback && acquire.timeoutMs > 0 && !timedOutAt.has(url))
+        timedOutAt.set(url, now());
       if (error.code === OVERLOADED) window.recordRejection(expectedEnd, wantedMs);
       // At a slow node, the timeout was pause enough, and a backoff could use up the new window.
       else if (!window.recordFailure(expectedEnd, rushed, respondedAt)) wantedMs = 0;

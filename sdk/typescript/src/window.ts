@@ -20,6 +20,8 @@ import { now } from "./time.js";
 const DELAY_MS = { min: 100, max: 30_000 };
 /** An acquire gives up after this long if its attempts keep timing out at a node that responds. */
 const UNANSWERED_MS = 30_000;
+/** The time before and after the timeout of a prolonged attempt in which a response shows that its node works. */
+export const PROBE_MS = 1000;
 
 export class RetryWindow {
   #lostMs = 0;
@@ -63,6 +65,11 @@ export class RetryWindow {
     const lateMs = now() - expectedEnd;
     if (lateMs > DELAY_MS.min) this.#lostMs += lateMs;
     if (this.movesUntil === undefined) this.#lostMs = Math.min(this.#lostMs, DELAY_MS.max);
+  }
+
+  /** Leaves time for a probe after the timeout of an attempt that may have outlasted the window. */
+  awaitProbe(): void {
+    this.#end = Math.max(this.#end, this.#now + PROBE_MS);
   }
 
   /** Records a `too-many-requests`. An acquire gets a new window, which starts after the pause. */

@@ -28,6 +28,8 @@ BACKOFF_MAX = 1.0
 ATTEMPT_TIMEOUT = 4.0
 """Seconds that one attempt may take, in addition to its long poll."""
 ATTEMPT_TIMEOUT_MIN = 0.05
+PROBE_TIME = 1.0
+"""Seconds before and after the timeout of a prolonged attempt in which a response shows that its node works."""
 SHED_JITTER = 0.5
 """The most that is added at random to the delay that an overloaded node asks for, as a fraction of up to 1 s of it."""
 TIMEOUTS_FOR = 30.0
@@ -110,6 +112,9 @@ def send(
     last: Optional[Unavailable] = None
     shed: Optional[Unavailable] = None
     no_effect, connected = True, False
+    # A node that responds after a timeout is slow, not hung. Attempts are then prolonged, and may outlast the window.
+    timed_out_at: dict[str, float] = {}
+    prolonged = False
 
     def allow_for_delay(expected: float) -> float:
         """Extends the deadlines if the present is later than expected, and returns the present."""
@@ -126,7 +131,8 @@ def send(
             (attempt, sent, reply, _), first = first, None
         else:
             sent = allow_for_delay(due)
-            timeout = min(attempt_timeout(left, request.hold, attempts), until - sent)
+            prolonged = any(nodes.responded_at(url) > at for url, at in timed_out_at.items())
+            timeout = min(attempt_timeout(math.inf if prolonged else left, request.hold, attempts), until - sent)
             attempt = Send(nodes.first(request.subject), request, max(timeout, ATTEMPT_TIMEOUT_MIN), call)
             try:
                 reply = yield attempt
@@ -161,12 +167,16 @@ def send(
         if last is None or not timed_out or attempt.timeout > attempt.request.hold + RESPONSE_TIME_MIN:
             last = failure
             if call is not None and timed_out:
-                window.add_timeout(attempt.url, sent, clock())
+                window.add_timeout(attempt.url, max(sent, clock() - PROBE_TIME) if prolonged else sent, clock())
         if call is not None and call.has_fallback and failure.code is None:
             interval = probes.CHECK_INTERVAL_AFTER_TIMEOUT if timed_out else probes.CHECK_INTERVAL
             yield from probes.check_all(nodes, clock, interval)
 
         ended = allow_for_delay(sent + attempt.timeout)
+        if prolonged and timed_out:
+            window.ends, timed_out_at = max(window.ends, ended + PROBE_TIME), {}
+        if timed_out and call is not None and call.waits and call.has_fallback:
+            timed_out_at.setdefault(attempt.url, ended)
         if window.roll(ended) and ended > gives_up_at:
             until = ended
         requested, is_shed = failure.retry_after or 0.0, call is not None and failure is shed
