@@ -9,7 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use ratequeue_api::cluster::{NodeView, UnreachedNode};
 use ratequeue_raft::{Address, Group, NodeId, Peers};
 use tokio::runtime::Handle;
@@ -228,6 +230,13 @@ impl Regions {
         let is_global = placement == self.global.name();
         let regions = contacts.iter().filter(|(name, _)| is_global || *name == placement);
         regions.filter_map(|(_, contact)| contact.shortest_round_trip()).max().unwrap_or_default()
+    }
+
+    /// Pings the nodes of another region, and returns true as soon as one responds.
+    pub async fn responds(&self, region: &str) -> bool {
+        let (Some(peers), nodes) = (&self.peers, self.nodes_of(region)) else { return false };
+        let pings: FuturesUnordered<_> = nodes.iter().map(|node| self.ping(peers, node)).collect();
+        pings.any(|round_trip| std::future::ready(round_trip.is_some())).await
     }
 
     /// Waits until a node of another region is silent.

@@ -44,6 +44,10 @@ impl Stalls {
         });
     }
 
+    pub fn has_progressed(&self, placement: &str, since: Instant) -> bool {
+        self.0.lock().get(placement).is_some_and(|it| it.progress >= Some(since))
+    }
+
     pub fn stalled_for(&self, placement: &str, now: Instant) -> Duration {
         let since = self.0.lock().get(placement).and_then(|it| it.stalled_since(now));
         since.map_or(Duration::ZERO, |since| now - since)

@@ -180,7 +180,7 @@ impl Drop for RemoteLeaseGuard {
             };
             let path = format!("/v1/leases/{}/release", segment(&id));
             let release = ApiCall { path, body: Vec::new(), ..(context.to_bytes)() };
-            if let Err(error) = relay(&member.regions, region, release).await {
+            if let Err(error) = relay(&member.regions, region, release, None).await {
                 tracing::debug!(lease = id, ?error, "failed to release after a disconnect");
             }
         });
@@ -198,7 +198,8 @@ pub enum RelayError {
     WrongRegion,
 }
 
-/// Relays a request to the nodes of a region in turn, until one replies.
+/// Relays a request to the nodes of a region in turn, until one replies. Once a node has reported that it
+/// is unavailable, the others have only until `answer_by`.
 ///
 /// # Errors
 /// [`RelayError`] tells whether it may have taken effect.
@@ -206,6 +207,7 @@ pub async fn relay(
     regions: &Regions,
     region: &str,
     call: ApiCall,
+    answer_by: Option<Instant>,
 ) -> Result<RelayReply, RelayError> {
     if !regions.is_reachable(region).await {
         return Err(RelayError::Unreachable);
@@ -216,7 +218,11 @@ pub async fn relay(
     let mut refused = None;
     for node in regions.nodes_of(region).into_iter().take(NODES_TRIED_MAX) {
         let sent = Instant::now();
-        let answer = match regions.exchange(&node, frame.clone(), REPLY_TIMEOUT).await {
+        let timeout = answer_by.filter(|_| refused.is_some()).map_or(REPLY_TIMEOUT, |by| by - sent);
+        if timeout.is_zero() {
+            break;
+        }
+        let answer = match regions.exchange(&node, frame.clone(), timeout).await {
             Ok(PeerAnswer::Relayed(answer)) => answer,
             Err(Lost::Unreachable) => continue,
             Ok(_) | Err(Lost::Unknown) => {

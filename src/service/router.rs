@@ -247,7 +247,9 @@ impl<'a> Router<'a> {
             let left = (answer_by - Instant::now()).saturating_sub(regions.round_trip_to(region));
             call.headers.push((header::DEADLINE.to_owned(), left.as_millis().to_string().into()));
         }
-        let relayed = relay::relay(regions, region, call).await;
+        let relayed =
+            relay::relay(regions, region, call, self.context.answer_by.map(Instant::into_std))
+                .await;
         if relayed.as_ref().is_ok_and(|it| !matches!(it.verdict, Verdict::Unavailable { .. }))
             && !self.kind.is_read()
         {

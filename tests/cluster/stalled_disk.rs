@@ -98,20 +98,42 @@ async fn a_hung_disk_gets_503_before_the_deadline_also_in_place_of_a_429() {
 }
 
 #[tokio::test]
-async fn a_slow_disk_gets_no_503_at_the_deadline() {
+async fn a_slow_disk_gets_no_503_at_the_deadline_in_any_region() {
     let _machine = MachineLock::shared();
-    let start = Start::dev();
-    let variables = disk_fault_env(start.test_dir());
-    let node =
-        variables.iter().fold(start, |start, (name, value)| start.env(name, value)).run().await;
-    node.client.create("r", concurrency(1_000)).await;
-    node.test_dir().file("slow", "700");
+    let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
+    cluster.node_mut(1).env = disk_fault_env(cluster.test_dir());
+    cluster.start().await;
+    cluster.init().await;
+    cluster.at(1).create_in("r", "eu", concurrency(1_000)).await;
+    cluster.at(2).granted("r", json!({})).await;
+    cluster.test_dir().file("slow", "700");
     for _ in 0..2 {
-        node.client.granted("r", json!({})).await;
+        cluster.at(1).granted("r", json!({})).await;
     }
-    for key in ["a", "b", "c"] {
-        node.client.acquire_with("r", key, (DEADLINE, "500"), json!({})).await.is(200);
+    for (id, key) in [(1, "a"), (1, "b"), (2, "c"), (2, "d")] {
+        cluster.at(id).acquire_with("r", key, (DEADLINE, "600"), json!({})).await.is(200);
     }
+}
+
+#[tokio::test]
+async fn a_silent_region_gets_503_and_its_waiters_poll_again_once_it_returns() {
+    let _machine = MachineLock::shared();
+    let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
+    cluster.start().await;
+    cluster.init().await;
+    cluster.at(1).create_in("r", "us", concurrency(1)).await;
+    cluster.at(1).granted("r", json!({"ttl_ms": 600_000})).await;
+    let body = json!({"wait_ms": 600_000, "hold_ms": 1_000});
+    let poll =
+        async || cluster.at(1).acquire_with("r", "w", (DEADLINE, "2500"), body.clone()).await;
+    poll().await.is(202);
+
+    cluster.node(2).signal(Signal::STOP);
+    let sent = Instant::now();
+    poll().await.is(503);
+    assert!(sent.elapsed() < Duration::from_secs(4), "{:?}", sent.elapsed());
+    cluster.node(2).signal(Signal::CONT);
+    eventually("a long poll succeeds", async || (poll().await.status == 202).then_some(())).await;
 }
 
 /// Uses a single node, which lets requests wait long enough to fill the command queue.

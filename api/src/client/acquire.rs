@@ -285,7 +285,10 @@ impl Acquisition {
         let has_deadline = !is_shared || self.timer.window.is_some();
         let start = self.timer.window.get_or_insert_with(|| Window::new(now + hold)).start();
         self.retries.until = self.timer.patience.window_end(start);
-        let timeout = self.retries.timeout(&call).min(left.max(LAST_TRY_MIN));
+        // A share of the window may be too short for a slow commit.
+        let is_slow = self.timer.window.as_ref().is_some_and(Window::is_slow);
+        let timeout = if is_slow { hold + retry::TRY_MAX } else { self.retries.timeout(&call) };
+        let timeout = timeout.min(left.max(LAST_TRY_MIN));
         let firm_left = self.timer.patience.end(true).saturating_duration_since(now);
         let deadline = if hold.is_zero() { firm_left.max(OVERLOAD_GRACE) } else { timeout };
         call.deadline = has_deadline.then_some(deadline.min(timeout));

@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 
 /// An acquire gives up once its attempts have timed out at responding nodes for this long.
 const SLOW_FOR: Duration = Duration::from_secs(30);
+/// The longest time between two health checks of a responding node, while an attempt is overdue.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// The failures of one acquire since its last response.
 #[derive(Debug)]
@@ -24,17 +26,23 @@ pub(super) struct Window {
     first_start: Instant,
     /// For each URL, the time from the first attempt that timed out to the end of the last one.
     timeouts: BTreeMap<String, Range<Instant>>,
+    is_slow: bool,
 }
 
 impl Window {
     /// Starts a window when a response is due, which for a long poll is at its end.
     pub fn new(start: Instant) -> Self {
-        Self { start, first_start: start, timeouts: BTreeMap::new() }
+        Self { start, first_start: start, timeouts: BTreeMap::new(), is_slow: false }
     }
 
     /// Returns the time since which every attempt has failed.
     pub fn start(&self) -> Instant {
         self.start
+    }
+
+    /// Returns true if a node still responded when an attempt at it timed out, so it is merely slow.
+    pub fn is_slow(&self) -> bool {
+        self.is_slow
     }
 
     /// Records an attempt that failed, whatever else its node does.
@@ -57,9 +65,12 @@ impl Window {
     /// Moves the start past the timeouts whose nodes have responded since. `responded` returns the
     /// time of a URL's last response. Returns false once that has gone on for too long.
     pub fn excuse_timeouts(&mut self, responded: impl Fn(&str) -> Option<Instant>) -> bool {
+        self.is_slow = false;
         for (url, timeouts) in &self.timeouts {
             if let Some(at) = responded(url).filter(|at| *at >= timeouts.start) {
                 self.start = self.start.max(at.min(timeouts.end));
+                self.is_slow |= at + CHECK_INTERVAL_MAX >= timeouts.end
+                    && at >= timeouts.start + CHECK_INTERVAL_MAX;
             }
         }
         self.start < self.first_start + SLOW_FOR
@@ -86,6 +97,7 @@ mod tests {
             window.record_timeout("a", at(500), at(1_500));
             window.excuse_timeouts(|each| (each == url).then(|| at(responded_ms)));
             assert_eq!(window.start(), at(start_ms), "{url} at {responded_ms}");
+            assert_eq!(window.is_slow(), start_ms > 0, "{url} at {responded_ms}");
         }
     }
 

@@ -4,11 +4,13 @@
 //! So an acquire gets a 503 before its deadline if its placement has [stalled](crate::node::stalls), also
 //! in place of a `too-many-requests`. A placement that is only slow gets no such response.
 
+use std::future::pending;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use ratequeue_limiter::ResourceName;
 use ratequeue_raft::SubmitError;
+use tokio::time::{sleep_until, timeout_at};
 
 use super::AcquireItem;
 use crate::node::Member;
@@ -17,6 +19,9 @@ use crate::service::error::ServiceError;
 
 /// A placement has stalled after this long without progress, plus two of its usual commits.
 const STALL_MIN: Duration = Duration::from_millis(250);
+/// A slower group reaches that time only within the margin of a short deadline.
+const LATE_CHECKS: u32 = 3;
+const LATE_CHECK_INTERVAL: Duration = Duration::from_millis(30);
 
 impl Service {
     /// Awaits the result of a request that has had its turn. Its first item stands for all of them.
@@ -28,23 +33,54 @@ impl Service {
         first: &AcquireItem,
         mut deciding: Pin<&mut impl Future<Output = T>>,
     ) -> Result<T, ServiceError> {
-        if let Some(answer_by) = first.context.answer_by {
-            let began = Instant::now();
-            // A known stall is reported early, which leaves more time for a distant client.
-            let halfway = began + answer_by.into_std().saturating_duration_since(began) / 2;
-            for (check, is_overdue) in [(halfway.into(), false), (answer_by, true)] {
-                if let Ok(result) = tokio::time::timeout_at(check, &mut deciding).await {
-                    return Ok(result);
-                }
-                let resource = &first.acquire.resource;
-                if (is_overdue || self.is_stalled(resource))
-                    && self.record_undecided(resource, began)
-                {
-                    return Err(SubmitError::UnknownOutcome.into());
+        let Some(answer_by) = first.context.answer_by else { return Ok(deciding.await) };
+        let began = Instant::now();
+        let halfway = began + answer_by.into_std().saturating_duration_since(began) / 2;
+        if let Ok(result) = timeout_at(halfway.into(), &mut deciding).await {
+            return Ok(result);
+        }
+        tokio::select! {
+            biased;
+            result = deciding => Ok(result),
+            // Boxed to keep the common future small.
+            () = Box::pin(self.stalled(first, began, answer_by)) => {
+                Err(SubmitError::UnknownOutcome.into())
+            }
+        }
+    }
+
+    /// Resolves if the placement of an acquire turns out to have stalled. Half of its time has passed.
+    async fn stalled(&self, item: &AcquireItem, began: Instant, answer_by: tokio::time::Instant) {
+        let resource = &item.acquire.resource;
+        let Some((member, placement)) = self.placement_for(resource) else {
+            return pending().await;
+        };
+        if member.group_of(&placement).is_none() {
+            // Only that region knows its usual commits, so it reports its own stall, if it can.
+            if item.acquire.wait_ms.get() > 0 {
+                sleep_until(item.hold_until).await;
+            }
+            let time = STALL_MIN / 2 + 2 * member.regions.round_trip_to(&placement);
+            let until = answer_by.max(tokio::time::Instant::now() + time);
+            let is_alive = self.node.stalls.has_progressed(&placement, began)
+                || timeout_at(until, member.regions.responds(&placement)).await == Ok(true);
+            if !is_alive {
+                self.record_undecided(resource, began);
+                return;
+            }
+        } else {
+            // A known stall is reported at once, which leaves more time for a distant client.
+            if self.is_stalled(resource) && self.record_undecided(resource, began) {
+                return;
+            }
+            for late in 0..=LATE_CHECKS {
+                sleep_until(answer_by + LATE_CHECK_INTERVAL * late).await;
+                if self.record_undecided(resource, began) {
+                    return;
                 }
             }
         }
-        Ok(deciding.await)
+        pending().await
     }
 
     /// Records an acquire that has no decision, and returns true if its placement has stalled.
