@@ -9,6 +9,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{self, SignalKind};
@@ -27,6 +28,7 @@ pub struct Job {
     command: Child,
     descendants: Descendants,
     child_exits: unix::Signal,
+    interrupts: unix::Signal,
     is_quiet: bool,
     /// The job has been told to stop.
     is_stopping: bool,
@@ -37,25 +39,37 @@ pub struct Job {
 impl Job {
     pub fn spawn(command: &mut Command, is_quiet: bool) -> io::Result<Self> {
         let (descendants, child_exits) = (Descendants::track(), unix::signal(SignalKind::child())?);
+        let interrupts = unix::signal(SignalKind::interrupt())?;
         let command = command.spawn()?;
-        Ok(Self { command, descendants, child_exits, is_quiet, is_stopping: false, lingers: false })
+        Ok(Self {
+            command,
+            descendants,
+            child_exits,
+            interrupts,
+            is_quiet,
+            is_stopping: false,
+            lingers: false,
+        })
     }
 
     /// Waits for the job to end, and returns the command's exit code. Cancel safe.
     pub async fn wait(&mut self) -> io::Result<u8> {
-        let code = loop {
+        let status = loop {
             tokio::select! {
                 biased;
-                status = self.command.wait() => break exit_code(status?),
+                status = self.command.wait() => break status?,
                 _ = self.child_exits.recv() => self.descendants.reap(self.command_pid()),
             }
         };
         // A terminal or a supervisor may have signaled the command directly.
         let endings = [Ending::Hangup, Ending::Interrupt, Ending::Terminate];
-        if self.is_stopping || endings.map(Ending::code).contains(&code) {
+        let was_signaled =
+            status.signal().is_some() && endings.map(Ending::code).contains(&exit_code(status));
+        self.is_stopping |= was_signaled || self.interrupts.recv().now_or_never().is_some();
+        if self.is_stopping {
             self.wait_for_descendants().await;
         }
-        Ok(code)
+        Ok(exit_code(status))
     }
 
     async fn wait_for_descendants(&mut self) {

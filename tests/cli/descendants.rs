@@ -90,7 +90,7 @@ async fn a_lost_lease_kills_the_descendants_that_ignore_sigterm() {
 #[tokio::test]
 async fn after_ctrl_c_a_background_process_keeps_the_lease_until_a_second_one() {
     let node = node_with_one_slot().await;
-    let mut child = acquire(&node, &[], "sh worker.sh background & wait");
+    let mut child = acquire(&node, &[], "trap 'exit 1' INT; sh worker.sh background & wait");
     let background = worker(&node, "background").await;
     let group = Pid::from_raw(child.id().unwrap().try_into().unwrap()).unwrap();
     kill_process_group(group, Signal::INT).unwrap();
@@ -98,21 +98,21 @@ async fn after_ctrl_c_a_background_process_keeps_the_lease_until_a_second_one() 
     wait_until_it_lingers(&node).await;
     assert_eq!(held_count(&node.client).await, 1);
     kill_process_group(group, Signal::INT).unwrap();
-    assert_eq!(exit_code(&mut child).await, Some(130));
+    assert_eq!(exit_code(&mut child).await, Some(1));
     assert!(!exists(background));
 }
 
 #[tokio::test]
 async fn a_command_that_ends_by_itself_may_leave_a_daemon_and_leaves_no_zombie() {
     let node = node_with_one_slot().await;
-    let script = "(sh worker.sh daemon &); (sh worker.sh brief &); sh worker.sh main; true";
+    let script = "(sh worker.sh daemon &); (sh worker.sh brief &); sh worker.sh main; exit 143";
     let mut child = acquire(&node, &[], script);
     let (daemon, brief) = (worker(&node, "daemon").await, worker(&node, "brief").await);
     kill_process(brief, Signal::TERM).unwrap();
     eventually("the orphan is reaped", async || (!exists(brief)).then_some(())).await;
 
     kill_process(worker(&node, "main").await, Signal::TERM).unwrap();
-    assert_eq!(exit_code(&mut child).await, Some(0));
+    assert_eq!(exit_code(&mut child).await, Some(143));
     assert!(exists(daemon));
     assert_eq!(held_count(&node.client).await, 0);
 }
