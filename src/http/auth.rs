@@ -261,6 +261,11 @@ pub async fn authorize(
         return Ok(None);
     }
 
+    let is_for_joining = is_cluster_route(parts) && needs != Needs::Cluster;
+    if !is_relayed && !is_for_joining && needs != Needs::Metrics {
+        service.await_keys(needs == Needs::Bootstrap).await?;
+    }
+
     promote_api_key_header(&mut parts.headers);
     let caller = if is_open_for_joining(service, needs, parts).await {
         Caller::Bootstrap
@@ -394,7 +399,7 @@ mod tests {
                     `cluster` reads all"
                     .to_owned(),
                 Needs::Cluster => "`cluster`".to_owned(),
-                Needs::Bootstrap => "`cluster`; nothing while there is no key".to_owned(),
+                Needs::Bootstrap => "`cluster`; nothing during a bootstrap".to_owned(),
             };
             text += &format!("| `{method} {path}` | {needs} |\n");
         }

@@ -658,8 +658,9 @@ impl From<Denied> for Failure {
             // One message for every cause, so that it reveals nothing about the key.
             Denied::Unauthenticated => Self::new(
                 ErrorCode::Unauthenticated,
-                "Missing or invalid API key. Send `Authorization: Bearer <API key>`; create a key \
-                 with `ratequeue key create`.",
+                "Missing or invalid API key. Send `Authorization: Bearer <API key>`; an administrator \
+                 creates one with `ratequeue key create`. A node saves a first key as admin-key in its data \
+                 directory.",
             ),
             Denied::Expired(_) => Self::new(
                 ErrorCode::Unauthenticated,

@@ -4,6 +4,11 @@
 //! require keys when the first one is created, so an operator has time to distribute them.
 
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use ratequeue_limiter::Action;
+use ratequeue_raft::SubmitError;
 
 use super::{Auth, Node};
 use crate::auth::keyring::unix_ms;
@@ -17,6 +22,8 @@ pub struct AtStart {
     /// The cluster had keys. It is unknown while the node's replica has none, because that replica
     /// may have yet to join, to be restored, or to catch up.
     had_keys: OnceLock<bool>,
+    /// The replica has caught up once.
+    has_caught_up: AtomicBool,
 }
 
 impl AtStart {
@@ -27,7 +34,12 @@ impl AtStart {
         if has_keys && node.options.auth == Auth::IfKeysExist {
             tracing::info!("API keys are required because the cluster has one; see --auth");
         }
-        Self { unix_ms: unix_ms(), was_formed: node.is_formed(), had_keys }
+        Self {
+            unix_ms: unix_ms(),
+            was_formed: node.is_formed(),
+            had_keys,
+            has_caught_up: false.into(),
+        }
     }
 }
 
@@ -39,6 +51,38 @@ impl Node {
             Auth::Off => false,
             Auth::IfKeysExist => self.had_keys(),
         }
+    }
+
+    /// Returns true if the node requires no keys only because its replica may be behind.
+    pub fn may_have_missed_keys(&self) -> bool {
+        self.options.auth == Auth::IfKeysExist
+            && !self.at_start.has_caught_up.load(Relaxed)
+            && self.member().is_some_and(|member| member.regions.peers().is_some())
+            && !self.had_keys()
+    }
+
+    /// Waits until the replica has all keys.
+    ///
+    /// # Errors
+    /// It cannot catch up now. Without a global leader, that is an error only if `is_required`, because
+    /// a region must keep working.
+    pub async fn catch_up_on_keys(&self, is_required: bool) -> Result<(), SubmitError> {
+        let Some(member) = self.member() else { return Ok(()) };
+        match member.global.read_barrier().await {
+            Ok(()) => self.at_start.has_caught_up.store(true, Relaxed),
+            Err(SubmitError::NoQuorum) if !is_required && member.global.leader().is_none() => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Returns true if the node requires keys only because a worker's key exists, so that no one could
+    /// create another.
+    pub fn lacks_administrator(&self) -> bool {
+        let keys = self.member().map(|it| it.global.read(|state| state.api_keys(None, usize::MAX)));
+        self.options.auth == Auth::IfKeysExist
+            && self.had_keys()
+            && !keys.iter().flatten().any(|key| key.allows_on_some(Action::Cluster))
     }
 
     fn had_keys(&self) -> bool {

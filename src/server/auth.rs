@@ -107,24 +107,26 @@ impl AuthArgs {
             Bootstrapper::ThisNode => true,
             Bootstrapper::OtherNode => false,
         };
-        let creates_another = self.new_admin_key;
+        let (is_asked, is_locked_out) = (self.new_admin_key, founder.lacks_administrator());
         tokio::spawn(async move {
             if creates_first && let Some(key) = founder.first_key().await {
                 file.save(&key);
             }
-            if creates_another {
-                replace_lost_key(&founder, &file).await;
+            if is_asked || is_locked_out {
+                replace_lost_key(&founder, &file, is_asked).await;
             }
         });
     }
 }
 
-/// Carries out `--new-admin-key`. A flag that is left in a service's settings creates only one key.
-async fn replace_lost_key(founder: &Founder, file: &KeyFile) {
+/// Creates another administrator key. A `--new-admin-key` that is left in a service's settings creates only one key.
+async fn replace_lost_key(founder: &Founder, file: &KeyFile, prints: bool) {
     match founder.another_key(file.read()).await {
         Ok(Some(key)) => {
             file.save(&key);
-            print(&key);
+            if prints {
+                print(&key);
+            }
         }
         Ok(None) => tracing::info!(
             path = %file.path().display(),

@@ -225,6 +225,11 @@ impl Founder {
         self.node.started_formed()
     }
 
+    /// Returns true if the node would lock its operator out.
+    pub fn lacks_administrator(&self) -> bool {
+        self.node.lacks_administrator()
+    }
+
     /// Resolves when a client asks this node to bootstrap the cluster.
     pub async fn asked(&self) {
         self.node.forming.asked().await;

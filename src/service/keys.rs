@@ -74,6 +74,18 @@ impl Service {
         self.node.requires_keys()
     }
 
+    /// Waits until this node knows whether it requires keys. `creates_key` insists on that.
+    ///
+    /// # Errors
+    /// The node has not caught up with the global group.
+    pub async fn await_keys(&self, creates_key: bool) -> Result<(), ServiceError> {
+        if self.node.may_have_missed_keys() {
+            // Boxed to keep the common future small.
+            Box::pin(self.node.catch_up_on_keys(creates_key)).await?;
+        }
+        Ok(())
+    }
+
     /// Checks that a client without a key may create the first one, as the last step of a bootstrap.
     pub async fn check_first_key(&self) -> Result<(), ServiceError> {
         if self.options().admin_key.is_some() {

@@ -166,7 +166,20 @@ async fn a_node_that_missed_the_first_key_requires_it_once_it_has_caught_up() {
     let mut cluster = Cluster::formed(3).await;
     cluster.node_mut(3).stop().await;
     let created = create_reader_key(cluster.at(1)).await;
-    cluster.node_mut(3).start().await;
+    let anonymous = Client::new(cluster.at(3).url());
+    let first_responses = async {
+        let key = json!({"name": "anonymous", "scopes": [{"action": "cluster"}]});
+        loop {
+            let sent =
+                anonymous.try_request(reqwest::Method::POST, "/v1/keys", &[], Some(key.clone()));
+            match sent.await {
+                Ok(response) if response.status != 503 => return response,
+                Ok(_) | Err(_) => tokio::task::yield_now().await,
+            }
+        }
+    };
+    let (first, ()) = tokio::join!(first_responses, cluster.node_mut(3).start());
+    first.problem(401, "unauthenticated");
 
     let reader = cluster.at(3).with_key(created.str("key"));
     let knows_key = async || reader.get("/v1/keys/self").await.is_success().then_some(());

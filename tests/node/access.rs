@@ -38,6 +38,10 @@ async fn a_node_requires_keys_from_its_next_start_once_it_has_one() {
     let anonymous = Client::new(url_in(&lines.next_line().await.unwrap().unwrap()).unwrap());
     anonymous.get("/v1/resources/r").await.problem(401, "unauthenticated");
     anonymous.with_key(created.is(201).str("key")).get("/v1/resources/r").await.is(200);
+    // That key cannot create others.
+    let saved = async || std::fs::read_to_string(node.data().join("admin-key")).ok();
+    let admin = eventually("an administrator key is saved", saved).await;
+    anonymous.with_key(admin.trim()).get("/v1/keys").await.is(200);
     restarted.kill().await.unwrap();
 
     let open = Start::with(&["dev", "--auth=off"]).data(node.data()).run().await;

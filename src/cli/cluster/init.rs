@@ -159,7 +159,7 @@ pub async fn init(
         check_peers_reachable(file, &founding, &polled, &cluster_id).await?;
     }
     let within = within + file.round_trip() * READY_ROUND_TRIPS;
-    let nodes = wait_ready(nodes, within, is_restored).await?;
+    let nodes = wait_ready(nodes, within).await?;
     Ok(Bootstrapped { name: file.name.clone(), id: cluster_id, count: nodes.len(), nodes })
 }
 
@@ -385,18 +385,12 @@ fn describe_missed(((id, peer), from): (&(u64, String), &Vec<(u64, String)>)) ->
 }
 
 /// Waits up to `within` for all nodes to be ready.
-async fn wait_ready(
-    nodes: &Nodes,
-    within: Duration,
-    is_restored: bool,
-) -> Result<Vec<NodeReport>, Failed> {
+async fn wait_ready(nodes: &Nodes, within: Duration) -> Result<Vec<NodeReport>, Failed> {
     let deadline = Instant::now() + within;
     loop {
         let polled = nodes.poll().await?;
-        // A restored node requires the backup's keys exactly when the bootstrap is complete.
-        let needs_key = |polled: &NodeReport| {
-            is_restored && polled.view.as_ref().is_err_and(PollError::needs_key)
-        };
+        // A node requires a key only once the bootstrap is complete, also after a restore.
+        let needs_key = |polled: &NodeReport| polled.view.as_ref().is_err_and(PollError::needs_key);
         let is_waiting = |polled: &&NodeReport| !is_ready(polled) && !needs_key(polled);
         let waiting: Vec<_> =
             polled.iter().filter(is_waiting).map(|polled| polled.node.id).collect();

@@ -203,6 +203,11 @@ impl Up {
                     &format!("  node {} in {region}: {}\n", node.id, file.scheme.url(&node.http));
             }
         }
+        let key_files =
+            file.ids().into_iter().map(|id| self.data.join(format!("node-{id}/admin-key")));
+        for path in key_files.filter(|path| path.exists()) {
+            text += &format!("  administrator API key: {}\n", path.display());
+        }
         text += "In another terminal, name the nodes of one region:\n";
         for (region, config) in &file.regions {
             text += &format!("  {}  # {region}\n", self.export(file, config));
