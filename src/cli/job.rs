@@ -61,6 +61,8 @@ impl Job {
                 _ = self.child_exits.recv() => self.descendants.reap(self.command_pid()),
             }
         };
+        // Lets the runtime deliver a Ctrl-C that has arrived together with the exit.
+        tokio::task::yield_now().await;
         // A terminal or a supervisor may have signaled the command directly.
         let endings = [Ending::Hangup, Ending::Interrupt, Ending::Terminate];
         let was_signaled =
