@@ -208,9 +208,9 @@ def test_the_cleanups_of_many_cancelled_acquires_are_batched() -> None:
         assert nodes.requests < 20
 
 
-@pytest.mark.parametrize("key", [None, "job-1"])
-def test_a_node_ends_a_lost_grant_without_a_release(
-    ratequeue_node: Node, make: Callable[..., str], key: str | None
+@pytest.mark.parametrize(("key", "releases"), [(None, []), ("job-1", [{"used": 0}])])
+def test_a_lost_grant_needs_a_release_only_under_the_key_of_a_caller(
+    ratequeue_node: Node, make: Callable[..., str], key: str | None, releases: list[dict[str, int]]
 ) -> None:
     name = make(slots=1)
     with gateway(ratequeue_node.url) as gate, ratequeue.Client(gate.url) as client:
@@ -219,7 +219,7 @@ def test_a_node_ends_a_lost_grant_without_a_release(
             client.acquire(name, timeout=0, retry_timeout=0.5, idempotency_key=key).open()
         gate.loses = lambda _: False
         assert (ratequeue.flush(DEADLINE), client.stats(name)["held"]) == (True, 0)
-        assert gate.bodies("release") == []
+        assert gate.bodies("release") == releases
 
 
 def test_a_closed_client_retries_its_cleanups_for_the_retry_timeout(caplog: pytest.LogCaptureFixture) -> None:
