@@ -116,7 +116,7 @@ impl Fake {
         log.push((node, request));
         let reply = script.as_array().and_then(|script| script.get(nth).or(script.last()));
         let reply = reply.map_or("410 lease-ended", |reply| reply.as_str().unwrap());
-        state.grants += usize::from(!is_cleanup && reply == "200 held");
+        state.grants += usize::from(!is_cleanup && reply.ends_with("200 held"));
         reply.to_owned()
     }
 

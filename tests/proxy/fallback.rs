@@ -45,6 +45,10 @@ async fn play(case: Value) {
 
     let began = Instant::now();
     let (first, elapsed) = (outcome().await, began.elapsed());
+    if first == "held" {
+        // A delayed grant may have come too late.
+        proxy.wait_for_metric("forwarded_total{lease=\"held\"} 1").await;
+    }
     if let Some(next) = case["expect"]["next"].as_str() {
         assert_eq!(outcome().await, next, "{}", case["name"]);
     }
