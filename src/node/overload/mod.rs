@@ -7,7 +7,7 @@
 //! - The request threads are behind. The [`watch`] notices that, and then gives out only as many turns
 //!   as those threads can serve.
 //! - Many acquires are undecided, and most acquires of this [`Flow`] are being rejected. The flow may
-//!   then have only one batch's worth undecided, and its single rejections
+//!   then have only one batch's worth undecided, and its rejections
 //!   [give way](Turns::give_way) to all other work. The relayed items of batches get such a window too.
 //!
 //! For example, a node can serve 100 acquires a second. One lane sends 500, and another sends 10. The
@@ -45,7 +45,7 @@ use queue::{Arrival, Decisions, Queue};
 use recent::Recent;
 
 /// Further items of a batch that cost as much as one request.
-const ITEMS_PER_TOKEN: usize = 8;
+pub const ITEMS_PER_TOKEN: usize = 8;
 /// The undecided cost of a flow that repeats, where commits are quick: one full batch.
 const WINDOW: u32 = 32;
 /// The window grows by its own size for each such time that a commit needs at least.

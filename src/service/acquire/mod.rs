@@ -31,8 +31,8 @@ mod start;
 mod turn;
 
 use std::pin::pin;
-use std::slice;
 use std::sync::Arc;
+use std::{iter, slice};
 
 use futures::future::join_all;
 use ratequeue_api::acquire::Cancel;
@@ -45,6 +45,7 @@ use super::error::ServiceError;
 use super::router::Attempt;
 use super::{RequestContext, Service};
 use crate::auth::KeySlot;
+use crate::node::overload::ITEMS_PER_TOKEN;
 pub(super) use deliver::REFRESHES_MAX;
 use pending::{Indexed, PendingItem, catch_up};
 use quotas::QuotaReader;
@@ -132,12 +133,20 @@ impl Service {
             self.until_stalled(first, pin!(self.decide_all(&items, admission))).await?;
         catch_up(&results).await;
 
-        self.refresh_stale(&items, &mut results).await;
-        let mut reader = QuotaReader::default();
-        for (at, pending) in results {
-            let Some(item) = items.get(at) else { continue };
-            respond(at, self.deliver(item, pending, &mut reader));
+        let mut deliver = |results: Vec<Indexed>| {
+            let mut reader = QuotaReader::default();
+            for (at, pending) in results {
+                let Some(item) = items.get(at) else { continue };
+                respond(at, self.deliver(item, pending, &mut reader));
+            }
+        };
+        // A rejection cannot go stale, so other requests may run between these.
+        for slice in slices(results.extract_if(.., |(_, it)| it.is_rejected()).collect()) {
+            self.give_way(first).await;
+            deliver(slice);
         }
+        self.refresh_stale(&items, &mut results).await;
+        deliver(results);
         Ok(())
     }
 
@@ -175,17 +184,32 @@ impl Service {
         let decided = frame.await.unwrap_or_default();
         self.count_decisions(admission, decided.iter().map(|(_, submitted)| submitted));
         let mut done = Vec::with_capacity(decided.len());
-        let mut unfinished = Vec::new();
+        let (mut unfinished, mut rejected) = (Vec::new(), Vec::new());
         for (at, submitted) in decided {
-            match submitted {
-                Submitted::Granted(pending) => done.push((at, pending)),
-                Submitted::Rejected(guard) | Submitted::Unfinished(guard) => {
-                    let finish = async move |item| (at, self.await_grant(item, Some(guard)).await);
-                    unfinished.extend(items.get(at).map(|item| Box::pin(finish(item))));
+            let (list, guard) = match submitted {
+                Submitted::Granted(pending) => {
+                    done.push((at, pending));
+                    continue;
                 }
-            }
+                Submitted::Rejected(guard) => (&mut rejected, guard),
+                Submitted::Unfinished(guard) => (&mut unfinished, guard),
+            };
+            let finish = async move |item| (at, self.await_grant(item, Some(guard)).await);
+            list.extend(items.get(at).map(|item| Box::pin(finish(item))));
         }
-        done.extend(join_all(unfinished).await);
+        let rejected = slices(rejected).zip(items.first().into_iter().cycle());
+        let rejected = rejected.map(async |(slice, first)| {
+            self.give_way(first).await;
+            join_all(slice).await
+        });
+        let (unfinished, rejected) = tokio::join!(join_all(unfinished), join_all(rejected));
+        done.extend(unfinished.into_iter().chain(rejected.into_iter().flatten()));
         done
     }
+}
+
+/// Divides the rejections of a batch into slices that each cost as much as a single request.
+fn slices<T>(all: Vec<T>) -> impl Iterator<Item = Vec<T>> {
+    let mut rest = all.into_iter();
+    iter::from_fn(move || (rest.len() > 0).then(|| rest.by_ref().take(ITEMS_PER_TOKEN).collect()))
 }
