@@ -25,7 +25,7 @@ async function seed(worker: Worker): Promise<void> {
   await worker.putTemplate("budgets", "user-budget:*", spendPerMonth(100));
   await worker.consume("azure/gpt-4.1[eastus]:a-long-name-that-has-to-be-cut-somewhere", [
     { lane: "x".repeat(64) },
-    { load: 10 },
+    { lane: "default", load: 10 },
   ]);
   for (let i = 0; i < 4; i++) {
     await worker.acquire("azure/gpt-4.1[eastus]:a-long-name-that-has-to-be-cut-somewhere", {

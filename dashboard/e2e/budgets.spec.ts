@@ -23,7 +23,7 @@ test("a resource, an instance and a template show their settings, and an edit ke
   };
   const name = encodeURIComponent(`${await seedModels(worker, settings)}a`);
   await worker.putTemplate("models", "model:*", MODEL_LIMITS, settings);
-  await worker.acquire("model:1", { load: LOAD });
+  await worker.acquire("model:1", { lane: "default", load: LOAD });
 
   for (const [hash, path] of [
     [`r/${name}`, `resources/${name}`],

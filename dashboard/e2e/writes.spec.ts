@@ -50,7 +50,7 @@ test("a budget's lane settings can be removed, but not added, also in its templa
   const lanes = { a: { weight: 5 } };
   await worker.put("team", perMinute("rpm", 5, "one"), { lanes });
   await worker.putTemplate("users", "user:*", perMinute("rpm", 5, "one"), { lanes });
-  await worker.put("llm", slots(1), { budgets: ["team", "user:{metadata.id}"] });
+  await worker.put("llm", slots(1), { budgets: ["team", "user:{metadata.id=default}"] });
   await page.goto(resourceUrl(home, "team"));
   await expect(page.getByText("cannot be a budget until you remove its lane settings")).toBeVisible();
   await expect(worker.acquire("llm")).rejects.toThrow("cannot be a budget");

@@ -1,5 +1,12 @@
 import { expect, test } from "vitest";
-import { budgetRanges, entryText, isShadow, rangesToList, remainderWords } from "../src/words/budgets.ts";
+import {
+  budgetRanges,
+  entryRange,
+  entryText,
+  isShadow,
+  rangesToList,
+  remainderWords,
+} from "../src/words/budgets.ts";
 import { limitStats } from "./stats.ts";
 
 const ENTRIES = { budgets: ["tenant:{lane}", "user:root", "all"], shadow_budgets: ["user:{metadata.user}"] };
@@ -24,6 +31,21 @@ test("a budget that any entry enforces is not a shadow budget", () => {
   expect(["user:ann", "user:root", "tenant:a"].filter((name) => isShadow(ranges, name))).toEqual([
     "user:ann",
   ]);
+});
+
+test("an entry gives a lane the names that the server gives it", () => {
+  const names = (entry: string, lane: string) => {
+    const { start, isPrefix } = entryRange(entry, lane);
+    return isPrefix ? `${start}*` : start;
+  };
+  expect(["acme", "default", ""].map((lane) => names("t:{lane=batch}/day", lane))).toEqual([
+    "t:acme/day",
+    "t:batch/day",
+    "t:*",
+  ]);
+  expect(names("t:{lane=default}", "a:b")).toBe("t:a:b");
+  expect(names("m:{lane}:{metadata.user=batch}", "a:%25")).toBe("m:a%253A%2525:*");
+  expect(names("m:{metadata.user}:{lane}", "acme")).toBe("m:*");
 });
 
 test("an entry's prefix is decoded", () => {

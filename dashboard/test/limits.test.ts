@@ -4,7 +4,7 @@ import type { Resource, ResourceStats } from "../src/api/types.ts";
 import { type Edits, type LimitDraft, preview } from "../src/words/change.ts";
 import { queueWords } from "../src/words/limits.ts";
 import { EMPTY_DRAFT, make, nameError, SHAPES } from "../src/words/shapes.ts";
-import { curlPut, python, shellWord } from "../src/words/snippets.ts";
+import { curlPut, exampleTenant, python, shellWord } from "../src/words/snippets.ts";
 import { limitStats, NO_THROUGHPUT } from "./stats.ts";
 
 const RESOURCE: Resource = {
@@ -125,6 +125,12 @@ test("lines to copy are safe to paste", () => {
     "http://n:1/v1/resources/a%2Fb",
   );
   expect(python('a"b', { input: 1 })).toContain('"a\\"b", load={"input": 1})');
+});
+
+test("a snippet names what the budgets need, unless a fallback does", () => {
+  const tenant = exampleTenant(["m:{lane}:{metadata.user}:{metadata.team=none}"]);
+  expect(python("llm", 1, tenant)).toContain('load=1, lane="example", metadata={"user":"example"})');
+  expect(exampleTenant(["team", "t:{lane=default}"])).toEqual({});
 });
 
 test("an unset maximum wait is not shown as a cap, and only an edit sets or removes it", () => {

@@ -52,6 +52,16 @@ test("a budget is charged with the rows whose own definition names it, once each
   expect(selectorsOf(MODELS, "user:acme")).toEqual([]);
 });
 
+test("a fallback pays for the default lane, and a user's budget has no rows", () => {
+  const budgets = ["t:{lane=batch}/day", "m:{lane}:{metadata.user}"];
+  const model = define("model", { budgets });
+  expect(selectorsOf(model, "t:acme/day")).toEqual([{ lane: "acme" }]);
+  expect(selectorsOf(model, "t:batch/day")).toEqual([{ lane: "batch" }, { lane: "default" }]);
+  expect(selectorsOf(model, "m:acme:ann")).toEqual([]);
+  const rows = [row("model", "batch", 1, 1), row("model", "default", 1, 2), row("model", "acme", 1, 4)];
+  expect(sharesOf(chargesOf(rows, "t:batch/day", [model]), "resource", "spend")).toEqual([["model", 3n]]);
+});
+
 test("the period follows the limit's time zone", () => {
   const now = Date.parse("2030-06-30T20:00Z"); // A Sunday.
   const days = (limit: Partial<Limit>) => Object.values(periodDays({ ...RATE, ...limit }, now)).join(" ");

@@ -2,6 +2,7 @@
 //
 // A budget is an ordinary resource, and the API has no list of them. The entries of other resources define
 // them: `team` names one budget, and `tenant:{lane}` names every resource that starts with `tenant:`.
+// An entry may have several placeholders, each with a fallback: `member:{lane}:{metadata.user=batch}`.
 
 import type { Limit, LimitStats, Resource } from "../api/types.ts";
 import { count } from "./format.ts";
@@ -18,11 +19,42 @@ export interface BudgetRange extends NameRange {
   shadow: boolean;
 }
 
-/** Returns the names that an entry can produce, for one lane or else for any. */
+/** The lane in which requests without one are queued and recorded. */
+export const DEFAULT_LANE = "default";
+
+export interface Placeholder {
+  /** `lane` or `metadata.KEY`. */
+  field: string;
+  fallback: string | undefined;
+  /** The text up to the next placeholder. */
+  after: string;
+}
+
+export function placeholdersOf(entry: string): Placeholder[] {
+  return [...entry.matchAll(/\{([^}]*?)(?:=([^=}]*))?\}([^{]*)/g)].map(
+    ([, field = "", fallback, after = ""]) => ({ field, fallback, after }),
+  );
+}
+
+/** Escapes a value that another placeholder follows, as the server does. */
+function escaped(value: string, separator: string): string {
+  const code = separator.charCodeAt(0).toString(16).toUpperCase();
+  return value.replaceAll("%25", "%2525").replaceAll(separator, `%25${code}`);
+}
+
+/**
+ * Returns the names that an entry can produce, for one lane or else for any. The default lane stands for
+ * the requests without one.
+ */
 export function entryRange(entry: string, lane = ""): NameRange {
-  const [start = "", placeholder] = entry.split("{");
-  if (lane && placeholder === "lane}") return { start: start + lane, isPrefix: false };
-  return { start, isPrefix: placeholder !== undefined };
+  let [start = ""] = entry.split("{");
+  const placeholders = placeholdersOf(entry);
+  for (const [index, { field, fallback, after }] of placeholders.entries()) {
+    if (!lane || field !== "lane") return { start, isPrefix: true };
+    const value = lane === DEFAULT_LANE ? (fallback ?? lane) : lane;
+    start += (index < placeholders.length - 1 ? escaped(value, after.charAt(0)) : value) + after;
+  }
+  return { start, isPrefix: entry.includes("{") && placeholders.length === 0 };
 }
 
 export function entryText(entry: string): string {

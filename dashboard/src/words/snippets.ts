@@ -1,6 +1,7 @@
 // Pure functions that generate the snippets to create and use a resource.
 
 import type { ClusterView, Load } from "../api/types.ts";
+import { placeholdersOf } from "./budgets.ts";
 import { ownRegion } from "./regions.ts";
 
 /** The facts that a client needs to connect. */
@@ -59,9 +60,31 @@ export function curlPut(target: Target, name: string, body: unknown, collection?
   return [`curl -X PUT ${url}`, ...curlCredentials(target), `--json ${shellWord(json)}`].join(" \\\n  ");
 }
 
+/** The lane and the metadata of a request. */
+export interface Tenant {
+  lane?: string;
+  metadata?: Record<string, string>;
+}
+
+/** Returns example values for the placeholders without which these budgets reject a request. */
+export function exampleTenant(budgets: string[] = []): Tenant {
+  const required = budgets.flatMap(placeholdersOf).filter(({ fallback }) => fallback === undefined);
+  const keys = required.flatMap(({ field }) => /^metadata\.(.+)/.exec(field)?.[1] ?? []);
+  return {
+    ...(required.some(({ field }) => field === "lane") && { lane: "example" }),
+    ...(keys.length > 0 && { metadata: Object.fromEntries(keys.map((key) => [key, "example"])) }),
+  };
+}
+
 /** Acquires and releases a lease, through the first node that responds. */
-export function curlAcquire(target: Target, name: string, load: Load, waitMs: number): string {
-  const json = JSON.stringify({ load, wait_ms: waitMs });
+export function curlAcquire(
+  target: Target,
+  name: string,
+  load: Load,
+  waitMs: number,
+  tenant: Tenant = {},
+): string {
+  const json = JSON.stringify({ load, ...tenant, wait_ms: waitMs });
   return [
     "post() {",
     `  for url in $(echo "$RATEQUEUE_URL" | tr , ' '); do`,
@@ -93,24 +116,30 @@ function pythonLoad(load: Load): string {
   return `{${parts.join(", ")}}`;
 }
 
+function pythonArguments(tenant: Tenant): string {
+  return Object.entries(tenant)
+    .map(([name, value]) => `, ${name}=${JSON.stringify(value)}`)
+    .join("");
+}
+
 /** A worker that waits as long as the resource allows. */
-export function python(name: string, load: Load): string {
+export function python(name: string, load: Load, tenant: Tenant = {}): string {
   return [
     "import ratequeue",
     "",
-    `with ratequeue.acquire(${JSON.stringify(name)}, load=${pythonLoad(load)}) as lease:`,
+    `with ratequeue.acquire(${JSON.stringify(name)}, load=${pythonLoad(load)}${pythonArguments(tenant)}) as lease:`,
     "    ...  # your request",
   ].join("\n");
 }
 
 /** One line around an LLM SDK, which also counts its retries and reports usage and 429s. */
-export function pythonWrap(name: string, limits: Record<string, unknown>): string {
+export function pythonWrap(name: string, limits: Record<string, unknown>, tenant: Tenant = {}): string {
   const [module, client] =
     "itpm" in limits || "otpm" in limits ? ["anthropic", "Anthropic"] : ["openai", "OpenAI"];
   return [
     "import ratequeue",
     `from ${module} import ${client}`,
     "",
-    `client = ratequeue.wrap(${client}(), ${JSON.stringify(name)})`,
+    `client = ratequeue.wrap(${client}(), ${JSON.stringify(name)}${pythonArguments(tenant)})`,
   ].join("\n");
 }

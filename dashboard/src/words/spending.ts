@@ -5,10 +5,11 @@
 //
 // - `team`, all of its usage counts for the budget `team`.
 // - `tenant:{lane}`, the usage of its lane `acme` counts for the budget `tenant:acme`.
+// - `tenant:{lane=batch}`, the usage of its lane `default` also counts for `tenant:batch`.
 // - `user:{metadata.id}`, no breakdown is possible, because daily usage does not record metadata.
 
 import type { DailyUsage, Limit, LimitStats, Period, Resource, ResourceStats } from "../api/types.ts";
-import { budgetRanges, entryRange } from "./budgets.ts";
+import { budgetRanges, DEFAULT_LANE, entryRange, placeholdersOf } from "./budgets.ts";
 import { type Layer, sumOf } from "./daily.ts";
 import { DAY_MS, type DayRange, dayOf, monthOf } from "./days.ts";
 import { hasPrefix, startOf, templateOf } from "./role.ts";
@@ -77,8 +78,12 @@ export function periodDays({ period, time_zone, window_ms }: Limit, now: number)
 export function selectorsOf(source: Resource, budget: string): Selector[] {
   return [...(source.budgets ?? []), ...(source.shadow_budgets ?? [])].flatMap((entry): Selector[] => {
     if (entry === budget) return [{ prefix: startOf(source) }];
-    const lane = budget.slice(entryRange(entry).start.length);
-    return lane && entryRange(entry, lane).start === budget ? [{ lane }] : [];
+    const suffix = placeholdersOf(entry).at(-1)?.after ?? "";
+    const named = budget.slice(entryRange(entry).start.length, budget.length - suffix.length);
+    return [...new Set([named, DEFAULT_LANE])].flatMap((lane) => {
+      const { start, isPrefix } = entryRange(entry, lane);
+      return !isPrefix && start === budget ? [{ lane }] : [];
+    });
   });
 }
 

@@ -1,7 +1,7 @@
 import type { Load, Resource } from "../../api/types.ts";
 import { useTarget } from "../../live/cluster.ts";
 import { Code } from "../../ui/parts.tsx";
-import { curlAcquire, environment, python, pythonWrap } from "../../words/snippets.ts";
+import { curlAcquire, environment, exampleTenant, python, pythonWrap } from "../../words/snippets.ts";
 
 /**
  * Returns an example load for the resource: a number for each dimension that has a limit or a price, or
@@ -28,16 +28,17 @@ export function UseIt({ resource }: { resource: Resource }) {
   const { name, limits, placement, prices, queue } = resource;
   const target = useTarget();
   const load = exampleLoad(resource, prices);
+  const tenant = exampleTenant(resource.budgets);
   const countsTokens = Object.keys(limits).some((limit) => /^[io]?tp[md]$/.test(limit));
   return (
     <section class="card list" aria-label="Use it">
       <h2>Use it</h2>
       <Code label="Environment" text={environment(target, placement)} />
-      {countsTokens && <Code label="Python, around an SDK" text={pythonWrap(name, limits)} />}
-      <Code label="Python" text={python(name, load)} />
+      {countsTokens && <Code label="Python, around an SDK" text={pythonWrap(name, limits, tenant)} />}
+      <Code label="Python" text={python(name, load, tenant)} />
       <details>
         <summary>A shell script with curl, which retries and fails over</summary>
-        <Code label="curl" text={curlAcquire(target, name, load, queue.max_wait_ms)} />
+        <Code label="curl" text={curlAcquire(target, name, load, queue.max_wait_ms, tenant)} />
       </details>
     </section>
   );
