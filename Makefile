@@ -185,7 +185,7 @@ test-python-slow: ## Run the Python client's slow tests
 test-typescript-slow: ## Run the TypeScript client's slow tests
 	sdk/typescript/check.sh slow
 
-test-billing: ## Compare the bill with a provider's ledger, in one short run
+test-billing: ## Compare the bill with a provider's ledger: each kind of request, and one short run of faults
 	sdk/python/install.sh
 	sdk/typescript/check.sh prepare
 	$(PYTEST_BILLING) -k short
@@ -296,7 +296,7 @@ aging: release-build ## Take a node through 900 simulated days, and check that n
 	scripts/venv.sh
 	RATEQUEUE_BIN=target/release/ratequeue $(PYTEST) -rP tests/aging -k long
 
-billing: debug-build ## Compare the bill with a provider's ledger, under every ending and fault: SEEDS=20 (needs root)
+billing: debug-build ## Compare the bill with a provider's ledger, in bursts and under every ending and fault: SEEDS=20 (needs root)
 	sdk/python/install.sh
 	sdk/typescript/check.sh prepare
 	RATEQUEUE_BILLING_SEED=$(or $(SEED),1) RATEQUEUE_BILLING_SEEDS=$(or $(SEEDS),20) $(PYTEST_BILLING) -k long --numprocesses 3

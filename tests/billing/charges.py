@@ -13,7 +13,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from decimal import Decimal
 
-from endings import FEE, POOL, PRICES, USUAL_OUTPUT, Attempt, Json, Request
+from calls import Json
+from endings import FEE, PRICES, USUAL_OUTPUT, Attempt, Request
 from ledger import STORED_FACTOR
 
 COLUMNS = ("leases", "estimated", "spend", "estimated_spend")
@@ -25,12 +26,19 @@ UPSTREAM_TIMEOUT = re.compile(r"error: .*\b504 .*RateQueue: .*\(upstream-timeout
 
 @dataclass(frozen=True)
 class Charge:
+    """The range of a lease's whole spend, and the part of it that is measured."""
+
     low: int
     high: int
+    measured: int = 0
     estimated: bool = True
 
     def __repr__(self) -> str:
-        return f"estimated {self.low}..{self.high}" if self.estimated else f"measured {self.low}"
+        return f"{self.low}..{self.high} with {self.measured} measured" if self.estimated else f"measured {self.low}"
+
+
+def measured(spend: int) -> Charge:
+    return Charge(spend, spend, spend, estimated=False)
 
 
 def totals(rows: Iterable[Json]) -> Rows:
@@ -61,13 +69,25 @@ def reservation(request: Request, resource: str) -> Charge:
     return Charge(estimate(least, resource, output).low, estimate(request, resource, output, stored).high)
 
 
-def unfinished(request: Request, attempt: Attempt, text_read: int) -> Charge:
+def unfinished(request: Request, attempt: Attempt, text_read: int) -> Iterator[Charge]:
     """The client has seen at least the text that the worker read, and at most the text that the provider sent."""
-    low, high = max(text_read, USUAL_OUTPUT[0]), max(attempt.text_sent, USUAL_OUTPUT[1])
-    if request.call.api == "messages" and attempt.text_sent:
-        # The first event reports the input and one output token. From then on, the usual output does not apply.
-        low, high = text_read, (attempt.text_sent if text_read else high) + 1
-    return estimate(request, attempt.resource, (low, high))
+    guess = estimate(
+        request, attempt.resource, (max(text_read, USUAL_OUTPUT[0]), max(attempt.text_sent, USUAL_OUTPUT[1]))
+    )
+    if not text_read:
+        # The response may not have arrived, and then even the fee is in doubt.
+        yield guess
+    if attempt.status != 200 or not (attempt.text_sent or attempt.finished):
+        return
+    if attempt.first_cost is None or not text_read:
+        yield replace(guess, measured=FEE)
+    if attempt.first_cost is not None:
+        # The first event reports the input. From then on, the usual output does not apply.
+        per_output = Decimal(PRICES[attempt.resource]["output"])
+        low, high, known = (
+            FEE + math.ceil(attempt.first_cost + text * per_output) for text in (text_read, attempt.text_sent, 0)
+        )
+        yield Charge(low, high, known)
 
 
 def allowed_charges(request: Request, attempt: Attempt) -> Iterator[Charge | None]:
@@ -77,33 +97,33 @@ def allowed_charges(request: Request, attempt: Attempt) -> Iterator[Charge | Non
         yield None
     elif attempt.status in (400, 500) or (attempt.finished and attempt.has_usage):
         cost = FEE + math.ceil(attempt.cost)
-        yield Charge(cost, cost, estimated=request.ending == "priority tier")
+        # The resources have no prices for that tier.
+        yield Charge(cost, cost, FEE) if request.ending == "priority tier" else measured(cost)
     elif attempt.finished:
-        yield estimate(request, attempt.resource, (attempt.text_sent, attempt.text_sent))
+        yield replace(estimate(request, attempt.resource, (attempt.text_sent, attempt.text_sent)), measured=FEE)
 
     if attempt.status in (None, 200):
         received = last and request.outcome == "read"
     else:
         received = not last or request.outcome != "died"
     if not received:
-        yield unfinished(request, attempt, request.text_read if last else 0)
+        yield from unfinished(request, attempt, request.text_read if last else 0)
     if request.may_lose_report:
         yield reservation(request, attempt.resource)
 
 
 def may_have_failed_to_connect(request: Request) -> bool:
-    """A suspension outlasts the proxy's connect timeout. Such an attempt pays the fee, and is not in the ledger."""
+    """A suspension outlasts the proxy's connect timeout. Such an attempt is a free lease, and not in the ledger."""
     was_racing = (request.worker, request.fault) == ("proxy", "SIGSTOP") and not request.parked
     has_timed_out = UPSTREAM_TIMEOUT.match(request.outcome or "") is not None
     return was_racing and len(request.attempts) < len(request.replies) and has_timed_out
 
 
 def explains(charges: list[Charge], row: Counter[str]) -> bool:
-    estimates = [charge for charge in charges if charge.estimated]
     return (
-        (row["leases"], row["estimated"]) == (len(charges), len(estimates))
-        and row["spend"] - row["estimated_spend"] == sum(charge.low for charge in charges if not charge.estimated)
-        and sum(each.low for each in estimates) <= row["estimated_spend"] <= sum(each.high for each in estimates)
+        (row["leases"], row["estimated"]) == (len(charges), sum(charge.estimated for charge in charges))
+        and row["spend"] - row["estimated_spend"] == sum(charge.measured for charge in charges)
+        and sum(charge.low for charge in charges) <= row["spend"] <= sum(charge.high for charge in charges)
     )
 
 
@@ -118,14 +138,14 @@ def diagnose(bills: list[list[Charge]], row: Counter[str], seen: bool) -> str:
 
 
 def check_request(request: Request, rows: dict[str, Counter[str]]) -> Iterator[str]:
-    requested = POOL if request.call.pooled else (request.call.body["model"],)
+    requested = request.call.route.pool or (request.call.body["model"],)
     for resource in sorted({*requested, *rows}):
         attempts = [attempt for attempt in request.attempts if attempt.resource == resource]
         choices = [list(allowed_charges(request, attempt)) for attempt in attempts]
         if request.may_lose_grant and resource in requested:
             choices.append([None, reservation(request, resource)])
         if may_have_failed_to_connect(request) and resource in requested:
-            choices.append([None, Charge(FEE, FEE, estimated=False)])
+            choices.append([None, measured(0)])
         bills = [[charge for charge in bill if charge] for bill in itertools.product(*choices)]
         row = rows.get(resource, Counter())
         if not any(explains(bill, row) for bill in bills):
@@ -136,7 +156,8 @@ def check_request(request: Request, rows: dict[str, Counter[str]]) -> Iterator[s
 
 
 def check_budget(tenant: str, limits: Json, requests: Iterable[Request], rows: Rows) -> Iterator[str]:
-    own = [row for each in requests if each.call.tenant == tenant for row in rows.get(each.call.lane, {}).values()]
+    lanes = [each.call.lane for each in requests if each.call.metadata["tenant"] == tenant]
+    own = [row for lane in lanes for row in rows.get(lane, {}).values()]
     for column in ("spend", "leases"):
         used, total = limits[column]["used"], sum(row[column] for row in own)
         if used != total:

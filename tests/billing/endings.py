@@ -4,13 +4,12 @@ import random
 import time
 from dataclasses import dataclass, field
 from decimal import Decimal
-from typing import Any, Literal
+from typing import Literal
 
+from calls import Call, Json, Progress, Route
 from ratequeue import presets
+from workers import WORKERS
 
-Json = dict[str, Any]
-
-WORKERS = ("blocking", "asyncio", "typescript", "proxy")
 TENANTS = [f"t{n}" for n in range(8)]
 POOL = ("east", "west")
 BACKLOGS = [f"backlog-{worker}" for worker in WORKERS]
@@ -49,25 +48,7 @@ class Reply:
 
 
 @dataclass
-class Call:
-    """The instructions for a worker."""
-
-    lane: str
-    tenant: str
-    api: str
-    body: Json
-    pooled: bool = False
-    retries: int = 0
-    timeout_s: float = 300
-    leave_at: int | Literal["usage"] | None = None
-    """The loop over a stream ends after this many chunks of text, or at the usage."""
-    close: bool = True
-    """False leaves the stream to the garbage collector."""
-    cancellable: bool = False
-
-
-@dataclass
-class Request:
+class Request(Progress):
     """One call of an SDK: its plan, and what the worker and the run observed."""
 
     worker: str
@@ -83,9 +64,6 @@ class Request:
     parked: bool = False
     """The provider suspends the response until the round's fault has happened."""
 
-    text_read: int = 0
-    outcome: str | None = None
-    """One of "read" (up to the usage or the end), "left", "cancelled", "died" and "error: ..."."""
     may_lose_report: bool = False
     may_lose_grant: bool = False
     attempts: list["Attempt"] = field(default_factory=list)
@@ -100,6 +78,8 @@ class Attempt:
     """None if the client disconnected before the response."""
     cost: Decimal = Decimal(0)
     """The price of the complete response's tokens, in millionths."""
+    first_cost: Decimal | None = None
+    """The price of the prompt, if a stream's first event reports it."""
     text_sent: int = 0
     finished: bool = False
     has_usage: bool = False
@@ -138,7 +118,10 @@ class Workload:
         api = "chat" if only_chat else choice(("chat", "responses", "messages"))
         stream = ending in STREAM_ENDINGS or (ending != "priority tier" and choice((True, False)))
         body = {"model": model or ("claude" if api == "messages" else "gpt"), "stream": stream}
-        call = Call(f"r{len(self.requests):05}", choice(TENANTS), api, body)
+        lane = f"r{len(self.requests):05}"
+        call = Call(lane, lane, {"tenant": choice(TENANTS)}, api, body)
+        if worker in ("typescript", "proxy"):
+            call.name_tenant_in_headers()
         replies = self._plan(ending, call)
 
         short = all(reply.end != "finish" and reply.output < 100 for reply in replies)
@@ -177,18 +160,18 @@ class Workload:
             case "failed":
                 return [Reply(0, status=choice((400, 500)))]
             case "retried" | "failed over":
-                call.pooled = ending == "failed over"
-                call.retries = 0 if call.pooled else 1
+                pooled = ending == "failed over"
+                call.route, call.retries = (Route(pool=POOL), 0) if pooled else (Route(), 1)
                 failures = [Reply(0, status=500), Reply(output, end="cut")]
                 # A 429 would lower the pace of the preset, and so slow the run down.
-                if call.pooled or call.api == "messages":
+                if pooled or call.api == "messages":
                     failures.append(Reply(0, status=429))
                 return [choice(failures), usual]
         return [usual]
 
     def _body(self, request: Request) -> Json:
         call = request.call
-        system = call.tenant.ljust(4) * CACHED_TOKENS * request.cached
+        system = call.metadata["tenant"].ljust(4) * CACHED_TOKENS * request.cached
         question = call.lane.ljust(4 * request.prompt - len(system), "?")
         if call.api == "responses":
             stored = self._random.choice(({}, {"previous_response_id": "resp_1"}))
@@ -201,8 +184,9 @@ class Workload:
             return {**body, "metadata": {"user_id": call.lane}}
         if system:
             body["messages"].insert(0, {"role": "system", "content": system})
-        if call.body["stream"] and request.ending != "no usage":
-            body["stream_options"] = {"include_usage": True}
+        # Without the option, the client asks for the usage, and the program does not see it.
+        if call.body["stream"] and (request.ending in ("no usage", "left after usage") or self._random.random() < 0.5):
+            body["stream_options"] = {"include_usage": request.ending != "no usage"}
         if request.ending == "priority tier":
             body["service_tier"] = "priority"
         return {**body, "user": call.lane}

@@ -4,7 +4,8 @@ import asyncio
 import json
 from decimal import Decimal
 
-from endings import POOL, PRICES, UNLIMITED, Attempt, Json, Reply, Request
+from calls import Json
+from endings import POOL, PRICES, UNLIMITED, Attempt, Reply, Request
 from mock_provider import STREAM_CHUNKS, Connection, provider_of
 from provider_mock.account import Account, Admission
 from provider_mock.replies import REPLIES
@@ -68,7 +69,10 @@ class PlannedConnection(Connection):
         admission = account.admit(api, {**body, "model": attempt.resource}, body["stream"])
         assert isinstance(admission, Admission)
         attempt.cost = Decimal(account.bill[-1]["cost"]) * 10**6
-        attempt.has_usage = api != "openai" or not body["stream"] or "stream_options" in body
+        asks = body.get("stream_options", {}).get("include_usage", False)
+        attempt.has_usage = api != "openai" or not body["stream"] or asks
+        if api == "anthropic" and body["stream"]:
+            attempt.first_cost = attempt.cost - admission.usage.output * Decimal(PRICES[attempt.resource]["output"])
         texts = ["abc " * (tokens_in(reply, n + 1) - tokens_in(reply, n)) for n in range(STREAM_CHUNKS)]
         return REPLIES[api](body, texts, admission.usage)
 

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 
 import charges
 import net
+from calls import Route
 from endings import POOL, PRICES, SLOTS, STREAM_ENDINGS, TENANTS, UNLIMITED, Request, budget, resource
 from rounds import Run
 
@@ -87,7 +88,7 @@ class PartitionedRun(Run):
 
     def _draw(self, worker: str, ending: str | None = None) -> Request:
         request = self._workload.draw(worker, ending or self._random.choice(POOL_ENDINGS), "gpt")
-        request.call.pooled = True
+        request.call.route = Route(pool=POOL)
         return request
 
     def _cut(self, fault: str) -> None:

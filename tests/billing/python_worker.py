@@ -1,6 +1,8 @@
 """A worker with the blocking or the asyncio client. workers.py describes its input and output.
 
-Usage: python_worker.py blocking|asyncio PROVIDER_URL NODE_URLS
+Usage: python_worker.py blocking|asyncio PROVIDER_URL NODE_URLS [--stress]
+
+--stress limits the open files, and makes the garbage collector run often.
 """
 
 import asyncio
@@ -14,39 +16,22 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from typing import Any
 
-import anthropic
-import openai
+import python_naming
 import ratequeue
-import ratequeue.aio
+from calls import Json
+from python_sdks import Sdks
 
-Json = dict[str, Any]
 OPEN_FILES = 192
 """A quarter of these may be long polls, so that most waiters of a long backlog are between two polls."""
+LOAD = {"input": 100, "output": 100}
+"""The load of a route's own acquire."""
 
 
 def emit(**event: Any) -> None:
     os.write(1, json.dumps(event).encode() + b"\n")
-
-
-class Sdks:
-    def __init__(self, url: str, client: Any, gpt: Any, claude: Any) -> None:
-        direct = gpt(api_key="mock", base_url=f"{url}/direct/v1", max_retries=0, timeout=None)
-        members = {name: direct.with_options(base_url=f"{url}/{name}/v1") for name in ("east", "west")}
-        self._gpt = ratequeue.wrap(direct, "{model}", client=client)
-        self._claude = ratequeue.wrap(claude(api_key="mock", base_url=f"{url}/direct"), "{model}", client=client)
-        self._pool = ratequeue.wrap_pool(members, client=client)
-        # The SDKs import these on first use.
-        _ = direct.chat.completions, direct.responses, self._claude.messages
-
-    def create(self, call: Json) -> Any:
-        if call["pooled"]:
-            return self._pool.chat.completions.create(**call["body"])
-        package, sdk = (anthropic, self._claude) if call["api"] == "messages" else (openai, self._gpt)
-        sdk = sdk.with_options(max_retries=call["retries"], timeout=package.Timeout(None, read=call["timeout_s"]))
-        return (sdk.chat.completions if call["api"] == "chat" else getattr(sdk, call["api"])).create(**call["body"])
 
 
 class Reader:
@@ -57,8 +42,10 @@ class Reader:
 
     def leaves_at(self, event: Any) -> bool:
         if tokens := str(getattr(event, "choices", None) or getattr(event, "delta", "")).count("abc "):
-            emit(lane=self._call["lane"], text=tokens)
+            emit(id=self._call["id"], text=tokens)
             self._chunks += 1
+        if self._call["api"] == "chat" and not event.choices:
+            emit(id=self._call["id"], usage=True)
         if self._call["leave_at"] == self._chunks:
             self.outcome = "left"
             return True
@@ -70,13 +57,25 @@ class Reader:
 def reading(call: Json) -> Iterator[Reader]:
     reader = Reader(call)
     try:
-        with ratequeue.options(lane=call["lane"], metadata={"tenant": call["tenant"]}):
-            yield reader
+        yield reader
     except (KeyboardInterrupt, asyncio.CancelledError):
         reader.outcome = "cancelled"
     except Exception as error:
-        reader.outcome = f"error: {error!r}"[:200]
-    emit(lane=call["lane"], outcome=reader.outcome)
+        reader.outcome = f"error: {error!r}"[:600]
+    emit(id=call["id"], outcome=reader.outcome)
+
+
+def acquire(sdks: Sdks, call: Json) -> Any:
+    resource = call["route"]["acquire"]
+    return sdks.client.acquire(resource, LOAD) if resource else nullcontext()
+
+
+def report(call: Json, lease: Any, response: Any = None) -> None:
+    """Gives the program's own lease the usage that no wrapper reports."""
+    if lease and response is None:
+        lease.report(dict.fromkeys(LOAD, 0))
+    elif lease and not call["route"]["wrap"]:
+        lease.report_from(response)
 
 
 def drop(*objects: Any) -> None:
@@ -85,34 +84,41 @@ def drop(*objects: Any) -> None:
     cycle.append(cycle)
 
 
-def start_collector() -> None:
+def stress() -> None:
     def collect() -> None:
         while True:
             gc.collect()
             time.sleep(2)
 
+    resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, OPEN_FILES))
     gc.freeze()
     gc.set_threshold(200, 3, 3)
     threading.Thread(target=collect, daemon=True).start()
 
 
+def request_blocking(sdks: Sdks, call: Json, reader: Reader) -> None:
+    with acquire(sdks, call) as lease:
+        report(call, lease)
+        response = sdks.create(call)
+        report(call, lease, response)
+    if not call["body"].get("stream"):
+        return
+    events = iter(response)
+    try:
+        any(map(reader.leaves_at, events))
+    finally:
+        if call["close"]:
+            response.close()
+        drop(response, events)
+
+
 def send_blocking(sdks: Sdks, call: Json) -> None:
     with reading(call) as reader:
-        response = sdks.create(call)
-        if not call["body"]["stream"]:
-            return
-        events = iter(response)
-        try:
-            any(map(reader.leaves_at, events))
-        finally:
-            if call["close"]:
-                response.close()
-            drop(response, events)
+        python_naming.run(call, lambda: request_blocking(sdks, call, reader))
 
 
-def run_blocking(url: str, nodes: str) -> None:
+def run_blocking(sdks: Sdks) -> None:
     """Runs each call in a thread. Only Ctrl-C cancels a blocking call, so a cancellable one gets the main thread."""
-    sdks = Sdks(url, ratequeue.Client(nodes), openai.OpenAI, anthropic.Anthropic)
     cancellable: queue.SimpleQueue[Json] = queue.SimpleQueue()
     main = threading.get_ident()
 
@@ -129,49 +135,55 @@ def run_blocking(url: str, nodes: str) -> None:
 
     signal.signal(signal.SIGINT, signal.default_int_handler)
     threading.Thread(target=read_commands, daemon=True).start()
-    start_collector()
     emit(ready=True)
     while True:
         send_blocking(sdks, cancellable.get())
 
 
+async def request_async(sdks: Sdks, call: Json, reader: Reader) -> None:
+    async with acquire(sdks, call) as lease:
+        report(call, lease)
+        response = await sdks.create(call)
+        report(call, lease, response)
+    if not call["body"].get("stream"):
+        return
+    events = aiter(response)
+    try:
+        async for event in events:
+            if reader.leaves_at(event):
+                break
+    finally:
+        if call["close"]:
+            await response.close()
+        drop(response, events)
+
+
 async def send_async(sdks: Sdks, call: Json) -> None:
     with reading(call) as reader:
-        response = await sdks.create(call)
-        if not call["body"]["stream"]:
-            return
-        events = aiter(response)
-        try:
-            async for event in events:
-                if reader.leaves_at(event):
-                    break
-        finally:
-            if call["close"]:
-                await response.close()
-            drop(response, events)
+        await python_naming.run_async(call, lambda: request_async(sdks, call, reader))
 
 
-async def run_async(url: str, nodes: str) -> None:
-    sdks = Sdks(url, ratequeue.aio.AsyncClient(nodes), openai.AsyncOpenAI, anthropic.AsyncAnthropic)
+async def run_async(sdks: Sdks) -> None:
     commands = asyncio.StreamReader(limit=2**24)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(commands), sys.stdin)
     tasks = {}
-    start_collector()
     emit(ready=True)
     async for line in commands:
         command = json.loads(line)
         for call in command.get("start", ()):
-            tasks[call["lane"]] = asyncio.create_task(send_async(sdks, call))
+            tasks[call["id"]] = asyncio.create_task(send_async(sdks, call))
         # A task that is cancelled before its first step would emit no outcome.
         await asyncio.sleep(0)
-        for lane in command.get("cancel", ()):
-            tasks[lane].cancel()
+        for each in command.get("cancel", ()):
+            tasks[each].cancel()
 
 
 if __name__ == "__main__":
-    resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, OPEN_FILES))
     ratequeue.exit_on_signals()
+    sdks = Sdks(*sys.argv[1:4])
+    if "--stress" in sys.argv:
+        stress()
     if sys.argv[1] == "blocking":
-        run_blocking(*sys.argv[2:])
+        run_blocking(sdks)
     else:
-        asyncio.run(run_async(*sys.argv[2:]))
+        asyncio.run(run_async(sdks))

@@ -20,6 +20,7 @@ from typing import Any
 import charges
 import httpx
 from availability.overload.slowdown import Slowdown
+from calls import Json
 from endings import (
     BACKLOGS,
     PRICES,
@@ -29,15 +30,13 @@ from endings import (
     TTL_S,
     UNLIMITED,
     UNTIMED_ENDINGS,
-    WORKERS,
-    Json,
     Request,
     Workload,
     budget,
     resource,
 )
 from ledger import Provider
-from workers import DEADLINE_S, Setup, Worker
+from workers import DEADLINE_S, WORKERS, Setup, Worker
 
 FAULTS = ("leader", "outage", "surge", "SIGSTOP", "SIGTERM", "SIGKILL")
 DEATHS = ("SIGTERM", "SIGKILL")
@@ -67,6 +66,7 @@ class Run:
         self._slowdown = slowdown
         self._workload = workload
         self._provider = provider
+        self._provider_url = setup.provider_url
         self._workers = [Worker(kind, setup, workload.requests) for kind in WORKERS]
         self._http = httpx.AsyncClient(trust_env=False, timeout=10)
 
@@ -117,7 +117,12 @@ class Run:
         """Starts the workers that are not running. Their first responses identify the provider."""
         stream_usage = self._random.random() < 0.5
         stopped = [worker for worker in self._workers if not worker.processes]
-        await asyncio.gather(*(worker.start(stream_usage) for worker in stopped))
+
+        async def start(worker: Worker) -> None:
+            url = await worker.start_proxy("{model}", stream_usage) if worker.kind == "proxy" else self._provider_url
+            await worker.start(url, stress=True)
+
+        await asyncio.gather(*map(start, stopped))
         first = self._submit("none", [self._workload.draw(worker.kind, "complete", "gpt") for worker in stopped])
         await self._ended(first)
         assert all(each.outcome == "read" for each in first), list(map(charges.describe, first))

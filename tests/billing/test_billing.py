@@ -6,6 +6,7 @@ request that is billed too much cannot hide another that is billed too little.
 
     endings.py    the resources, and the endings that a request can draw
     ledger.py     the mock provider, which plays each ending and records what it served
+    calls.py      the instructions for a worker
     workers.py    the worker processes: python_worker.py and sdk/typescript/test/billing-worker.ts
     rounds.py     one round of requests for each fault
     partitions.py the rounds of a pool across regions, which need root
@@ -25,13 +26,13 @@ from pathlib import Path
 
 import pytest
 from availability.overload.slowdown import Slowdown
-from endings import ENDINGS, POOL, WORKERS, Workload
+from endings import ENDINGS, POOL, Workload
 from launcher.namespaced import across_regions
 from ledger import Provider
 from partitions import PARTITIONS, POOL_WORKERS, PartitionedRun
 from ratequeue.testing import find_binary
 from rounds import DEATHS, FAULTS, Run
-from workers import Setup, build_typescript
+from workers import WORKERS, Setup
 
 from cluster import Cluster
 
@@ -48,11 +49,6 @@ class SlowedCluster(Cluster):
 
     def spawn(self, node):
         super().spawn(node, env=self._variables[node])
-
-
-@pytest.fixture(scope="session")
-def script(tmp_path_factory):
-    return build_typescript(tmp_path_factory.mktemp("typescript"))
 
 
 def test_short(script, tmp_path):

@@ -1,7 +1,8 @@
 """The worker processes.
 
-A worker reads lines of JSON: {"start": [Call, ...]} and {"cancel": [lane, ...]}. It writes {"ready": true} once,
-{"lane", "text": tokens} for each chunk of text that it reads, and {"lane", "outcome"} at the end of a call.
+A worker reads lines of JSON: {"start": [Call, ...]} and {"cancel": [id, ...]}. It writes {"ready": true} once,
+{"id", "text": tokens} for each chunk of text that it reads, {"id", "usage": true} for a chat chunk without choices,
+and {"id", "outcome"} at the end of a call.
 """
 
 import asyncio
@@ -11,14 +12,16 @@ import re
 import subprocess
 import sys
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from endings import Request
+from calls import Progress
 from ratequeue.testing import find_binary
 
+WORKERS = ("blocking", "asyncio", "typescript", "proxy")
 TYPESCRIPT = Path(__file__).resolve().parents[2] / "sdk/typescript"
 DEADLINE_S = 240
 EXIT_WAIT_S = 2
@@ -46,28 +49,28 @@ class Setup:
 
 
 class Worker:
-    def __init__(self, kind: str, setup: Setup, requests: dict[str, Request]) -> None:
+    def __init__(self, kind: str, setup: Setup, requests: Mapping[str, Progress]) -> None:
         self.kind = kind
         self.log = setup.directory / f"{kind}.log"
         self.processes: list[asyncio.subprocess.Process] = []
-        """The first holds the leases, and the last runs the SDKs. They differ only with the proxy."""
+        """The proxies and the program that runs the SDKs. In a round, the first holds the leases."""
         self._setup = setup
         self._requests = requests
 
-    async def start(self, stream_usage: bool) -> None:
-        setup = self._setup
-        urls = (
-            [await self._start_proxy(stream_usage)] if self.kind == "proxy" else [setup.provider_url, setup.node_urls]
-        )
+    async def start(self, url: str, stress: bool = False) -> None:
+        """Starts the program. `url` is that of the provider, or of a proxy."""
+        urls = [url] if self.kind == "proxy" else [url, self._setup.node_urls]
         if self.kind in ("typescript", "proxy"):
-            output = await self._spawn("node", "--expose-gc", setup.script, *urls)
+            output = await self._spawn("node", "--expose-gc", self._setup.script, *urls)
         else:
-            output = await self._spawn(sys.executable, Path(__file__).with_name("python_worker.py"), self.kind, *urls)
+            script = Path(__file__).with_name("python_worker.py")
+            output = await self._spawn(sys.executable, script, self.kind, *urls, *["--stress"] * stress)
+        self._commands = self.processes[-1].stdin
         assert await asyncio.wait_for(output.readline(), DEADLINE_S), self.log.read_text()
         self._reader = asyncio.create_task(self._read_events(output))
 
-    async def _start_proxy(self, stream_usage: bool) -> str:
-        flags = ["--upstream", self._setup.provider_url, "--url", self._setup.node_urls, "--resource", "{model}"]
+    async def start_proxy(self, resource: str, stream_usage: bool = False) -> str:
+        flags = ["--upstream", self._setup.provider_url, "--url", self._setup.node_urls, "--resource", resource]
         flags += ["--listen", "127.0.0.1:0", "--drain", "1s", *["--stream-usage"] * stream_usage]
         output = await self._spawn(find_binary(), "proxy", *flags)
         url = re.search(r"http://[\d.:]+\d", (await asyncio.wait_for(output.readline(), DEADLINE_S)).decode())
@@ -88,13 +91,14 @@ class Worker:
     async def _read_events(self, output: asyncio.StreamReader) -> None:
         async for line in output:
             event = json.loads(line)
-            request = self._requests[event["lane"]]
+            request = self._requests[event["id"]]
             request.text_read += event.get("text", 0)
+            request.saw_usage |= "usage" in event
             request.outcome = event.get("outcome")
 
     def send(self, **command: Any) -> None:
-        assert self.processes[-1].stdin
-        self.processes[-1].stdin.write(json.dumps(command).encode() + b"\n")
+        assert self._commands
+        self._commands.write(json.dumps(command).encode() + b"\n")
 
     async def end(self, signal: int) -> set[str]:
         """Signals the process that holds the leases, and waits for its exit and its last events.
