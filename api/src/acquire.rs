@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 
 use crate::caps::{HOLD_MS_DEFAULT, HOLD_MS_MAX};
 use crate::lease::{Load, metadata};
+use crate::money;
 use crate::number::{bounded, optional};
 
 fn default_load() -> Load {
@@ -84,6 +85,18 @@ macro_rules! with_acquire_fields {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(min_length = 1, max_length = 128)]
             pub lane: Option<String>,
+            /// The most that the request can use, by dimension. Budgets hold it back from other
+            /// requests that have this field, until the lease ends.
+            #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "money::billed")]
+            pub earmark: Option<BTreeMap<String, u64>>,
+            /// The prices that can cover work which the load does not show. A resource with a budget
+            /// of money rejects the request unless it has one of them.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub priced_by: Option<Vec<String>>,
+            /// Set if another lease pays for the request: the budgets that it has charged. This
+            /// lease skips those, and has a spend of 0.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub paid: Option<Vec<String>>,
         }
     };
 }
@@ -130,6 +143,9 @@ impl Default for AcquireRequest {
             ttl_ms: None,
             metadata: BTreeMap::new(),
             lane: None,
+            earmark: None,
+            priced_by: None,
+            paid: None,
         }
     }
 }
@@ -138,15 +154,64 @@ impl PoolRequest {
     /// Builds a request for these resources.
     #[must_use]
     pub fn new(any_of: Vec<String>, request: AcquireRequest) -> Self {
-        let AcquireRequest { hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane } = request;
-        Self { any_of, hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane }
+        let AcquireRequest {
+            hold_ms,
+            load,
+            wait_ms,
+            priority,
+            ttl_ms,
+            metadata,
+            lane,
+            earmark,
+            priced_by,
+            paid,
+        } = request;
+        Self {
+            any_of,
+            hold_ms,
+            load,
+            wait_ms,
+            priority,
+            ttl_ms,
+            metadata,
+            lane,
+            earmark,
+            priced_by,
+            paid,
+        }
     }
 
     /// Splits the request into its resources and the fields of an ordinary acquire.
     #[must_use]
     pub fn into_parts(self) -> (Vec<String>, AcquireRequest) {
-        let Self { any_of, hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane } = self;
-        (any_of, AcquireRequest { hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane })
+        let Self {
+            any_of,
+            hold_ms,
+            load,
+            wait_ms,
+            priority,
+            ttl_ms,
+            metadata,
+            lane,
+            earmark,
+            priced_by,
+            paid,
+        } = self;
+        (
+            any_of,
+            AcquireRequest {
+                hold_ms,
+                load,
+                wait_ms,
+                priority,
+                ttl_ms,
+                metadata,
+                lane,
+                earmark,
+                priced_by,
+                paid,
+            },
+        )
     }
 }
 
@@ -154,21 +219,57 @@ impl AcquireItem {
     /// Builds the batch item for an acquire of one resource, or of any one of several.
     #[must_use]
     pub fn new(resources: &[String], key: &str, request: AcquireRequest) -> Self {
-        let AcquireRequest { hold_ms: _, load, wait_ms, priority, ttl_ms, metadata, lane } =
-            request;
+        let AcquireRequest {
+            hold_ms: _,
+            load,
+            wait_ms,
+            priority,
+            ttl_ms,
+            metadata,
+            lane,
+            earmark,
+            priced_by,
+            paid,
+        } = request;
         let (resource, any_of) = match resources {
             [resource] => (Some(resource.clone()), None),
             pool => (None, Some(pool.to_vec())),
         };
         let key = Some(key.to_owned());
-        Self { resource, any_of, key, load, wait_ms, priority, ttl_ms, metadata, lane }
+        Self {
+            resource,
+            any_of,
+            key,
+            load,
+            wait_ms,
+            priority,
+            ttl_ms,
+            metadata,
+            lane,
+            earmark,
+            priced_by,
+            paid,
+        }
     }
 
     /// Returns the body of the equivalent single acquire.
     #[must_use]
     pub fn into_request(self) -> AcquireRequest {
-        let Self { load, wait_ms, priority, ttl_ms, metadata, lane, .. } = self;
-        AcquireRequest { hold_ms: 0, load, wait_ms, priority, ttl_ms, metadata, lane }
+        let Self {
+            load, wait_ms, priority, ttl_ms, metadata, lane, earmark, priced_by, paid, ..
+        } = self;
+        AcquireRequest {
+            hold_ms: 0,
+            load,
+            wait_ms,
+            priority,
+            ttl_ms,
+            metadata,
+            lane,
+            earmark,
+            priced_by,
+            paid,
+        }
     }
 }
 

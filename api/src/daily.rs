@@ -28,12 +28,19 @@ pub struct DailyUsage {
     /// The total spend in millionths. Absent if none of the leases had prices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spend: Option<u64>,
-    /// Leases that reported no usage, or only an estimate.
+    /// Leases whose usage or spend is at least partly an estimate.
     pub estimated: u64,
-    /// The part of `spend` that those leases make up. Absent without `spend`, and if it is unknown
+    /// The part of `spend` that is an estimate. Absent without `spend`, and if it is unknown
     /// because the row has spend from before feature level 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub estimated_spend: Option<u64>,
+    /// The units that were reported for the bill and not guessed, for up to 32 keys of prices. `one`
+    /// counts the fees per request.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub billed: BTreeMap<String, u64>,
+    /// The dimensions whose own price was missing, so that their cost is an estimate or 0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unpriced: Vec<String>,
 }
 
 /// One page of usage.

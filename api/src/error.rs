@@ -134,6 +134,9 @@ error_codes! {
     UsageWouldBeLost => "usage-would-be-lost", 409, false, true, "Usage would be lost";
 }
 
+/// Begins an entry of [`Problem::violated`] that names an earmarked limit.
+pub const EARMARK: &str = "earmark:";
+
 /// The body of an error: `application/problem+json`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, ToSchema)]
 #[non_exhaustive]
@@ -155,7 +158,8 @@ pub struct Problem {
     pub request_id: Option<String>,
     /// The exhausted limits, or `queue` if only earlier waiters block it. The ceiling of a
     /// lane appears as `lane:` followed by the name of the limit, a pause as `pause:` followed by its
-    /// cause, and a deferred lease that goes first as `queue:deferred`.
+    /// cause, a deferred lease that goes first as `queue:deferred`, and a budget's limit whose rest is
+    /// earmarked as `earmark:` followed by its name.
     pub violated: Option<Vec<String>>,
     /// The estimated delay before a retry can succeed, in milliseconds.
     pub retry_after_ms: Option<u64>,
@@ -169,6 +173,7 @@ pub struct Problem {
     /// A 429 in a batch: the `RateLimit` header that the item would have had alone.
     pub ratelimit: Option<String>,
     /// The field at fault, where it is known: `load` if the limits or prices need other dimensions,
+    /// `lane`, `metadata.KEY` or `prices` if a budget needs that,
     /// `billed` or `observed` in a report, or the path of a field in a definition.
     pub field: Option<String>,
     /// With `load-exceeds-capacity`: the limit that can never grant the load.
@@ -218,6 +223,13 @@ impl Problem {
             placements: None,
             affected: None,
         }
+    }
+
+    /// Returns true if only the earmarks of other leases block an acquire, so that it may be granted as
+    /// soon as one of them ends. A retry needs a new idempotency key.
+    #[must_use]
+    pub fn is_earmarked(&self) -> bool {
+        self.violated.iter().flatten().any(|cause| cause.starts_with(EARMARK))
     }
 
     /// Returns true if the request certainly had no effect. For an unknown code, that holds for any

@@ -109,6 +109,33 @@ macro_rules! with_feedback {
                 /// True if the usage is a guess. The lease's spend then counts as `estimated_spend`.
                 #[serde(default, skip_serializing_if = "Option::is_none")]
                 pub estimated: Option<bool>,
+                /// The units of `billed` that are a guess. The rest is measured.
+                #[serde(
+                    default,
+                    skip_serializing_if = "Option::is_none",
+                    deserialize_with = "money::billed"
+                )]
+                pub estimated_part: Option<BTreeMap<String, u64>>,
+                /// The lease's spend, in place of the price of its usage: millionths, or currency
+                /// such as `"0.25"`.
+                #[serde(
+                    default,
+                    skip_serializing_if = "Option::is_none",
+                    deserialize_with = "money::amount"
+                )]
+                pub spend: Option<u64>,
+                /// The part of `spend` that is a guess. Defaults to all of it with `estimated` or
+                /// `estimated_part`, and otherwise to 0.
+                #[serde(
+                    default,
+                    skip_serializing_if = "Option::is_none",
+                    deserialize_with = "money::amount"
+                )]
+                pub estimated_spend: Option<u64>,
+                /// Set if another lease has paid for the request: the budgets that it has charged.
+                /// This lease is refunded to those, and has a spend of 0.
+                #[serde(default, skip_serializing_if = "Option::is_none")]
+                pub paid: Option<Vec<String>>,
             }
         }
     };
@@ -185,6 +212,10 @@ impl ReleaseItem {
             unused,
             extended,
             estimated,
+            estimated_part,
+            spend,
+            estimated_spend,
+            paid,
             used,
             outcome,
             retry_after_ms,
@@ -198,6 +229,10 @@ impl ReleaseItem {
             unused,
             extended,
             estimated,
+            estimated_part,
+            spend,
+            estimated_spend,
+            paid,
             used,
             outcome,
             retry_after_ms,
@@ -216,6 +251,10 @@ impl ReleaseItem {
             unused,
             extended,
             estimated,
+            estimated_part,
+            spend,
+            estimated_spend,
+            paid,
             used,
             outcome,
             retry_after_ms,
@@ -230,6 +269,10 @@ impl ReleaseItem {
                 unused,
                 extended,
                 estimated,
+                estimated_part,
+                spend,
+                estimated_spend,
+                paid,
                 used,
                 outcome,
                 retry_after_ms,

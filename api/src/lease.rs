@@ -218,6 +218,9 @@ pub struct Lease {
     /// Held, in a batch: the `RateLimit` header that the item would have had alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ratelimit: Option<String>,
+    /// Held, in a batch, on a resource with budgets: likewise the `RateLimit-Policy` header.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ratelimit_policy: Option<String>,
 }
 
 impl Lease {
@@ -253,6 +256,7 @@ impl Lease {
             spend: None,
             warnings: Vec::new(),
             ratelimit: None,
+            ratelimit_policy: None,
         }
     }
 
@@ -277,9 +281,13 @@ pub struct Released {
     pub refunded: BTreeMap<String, u64>,
     /// The units debited from each limit in addition to the charge, omitting zeros.
     pub debited: BTreeMap<String, u64>,
-    /// The final spend in millionths. Present if the resource had prices at the grant.
+    /// The final spend in millionths. Present if the resource had prices at the grant, or if the
+    /// release has stated it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spend: Option<u64>,
+    /// The part of `spend` that is an estimate. Absent when 0.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub estimated_spend: u64,
     /// Likely mistakes in the request, such as a dimension that no limit counts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -290,6 +298,6 @@ impl Released {
     #[must_use]
     pub fn new(id: String, state: LeaseState) -> Self {
         let (refunded, debited) = (BTreeMap::new(), BTreeMap::new());
-        Self { id, state, refunded, debited, spend: None, warnings: Vec::new() }
+        Self { id, state, refunded, debited, spend: None, estimated_spend: 0, warnings: Vec::new() }
     }
 }

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use ratequeue_input::money;
 use ratequeue_limiter::caps::{DIMENSIONS_PER_LOAD_MAX, LOAD_MAX};
 use serde::de::{Deserialize, Deserializer, Error};
+use serde_json::Value;
 
 use crate::lane::{PatchedEntries, patched_entries};
 use crate::lease::Load;
@@ -34,7 +36,7 @@ pub(crate) fn patched_prices<'de, D: Deserializer<'de>>(
     patched_entries(d, |Price(n)| n)
 }
 
-/// Reads `billed`, which has the names and bounds of a load with dimensions.
+/// Reads a field such as `billed`, which has the names and bounds of a load with dimensions.
 pub(crate) fn billed<'de, D: Deserializer<'de>>(
     d: D,
 ) -> Result<Option<BTreeMap<String, u64>>, D::Error> {
@@ -44,5 +46,18 @@ pub(crate) fn billed<'de, D: Deserializer<'de>>(
         Some(_) => {
             Err(D::Error::custom(format!("expected 1 to {DIMENSIONS_PER_LOAD_MAX} dimensions")))
         }
+    }
+}
+
+/// Reads an amount in millionths, or as currency.
+pub(crate) fn amount<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u64>, D::Error> {
+    const EXPECTED: &str = "expected millionths, such as 250000, or currency, such as \"0.25\"";
+    match Value::deserialize(d)? {
+        Value::Null => Ok(None),
+        // Without a decimal point, the text could be either.
+        Value::String(text) if text.contains('.') => {
+            money::parse(&text).map(Some).map_err(D::Error::custom)
+        }
+        other => other.as_u64().map(Some).ok_or_else(|| D::Error::custom(EXPECTED)),
     }
 }

@@ -172,6 +172,7 @@ impl Group {
                 metadata: group.next_of(&group.metadata).unwrap_or_default(),
                 lane: group.next_of(&group.lanes),
                 alternatives: Vec::new(),
+                terms: None,
             }
         };
         (0..count).map(|_| some(self)).collect()

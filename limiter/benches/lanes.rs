@@ -87,6 +87,7 @@ impl Group {
             metadata: Metadata::default(),
             lane: Some(lane),
             alternatives: Vec::new(),
+            terms: None,
         }))
     }
 

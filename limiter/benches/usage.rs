@@ -55,6 +55,7 @@ fn acquire(day: i64, model: &str, tenant: usize) -> Command {
         metadata: Default::default(),
         lane: lane(tenant),
         alternatives: Vec::new(),
+        terms: None,
     })
 }
 

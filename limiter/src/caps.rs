@@ -266,6 +266,12 @@ pub const EARLY_OBSERVATION_MS: u64 = 60_000;
 pub const RESET_SKEW_DIVISOR: u64 = 12;
 /// Entries of `budgets` and `shadow_budgets` together.
 pub const BUDGETS_MAX: usize = 4;
+/// The suggested delay after a rejection by earmarks. Nothing tells when the next lease will end.
+pub const EARMARK_RETRY_MS: u64 = 100;
+/// The budgets that the leases around one request have charged.
+pub const PAID_BUDGETS_MAX: usize = 4 * BUDGETS_MAX;
+/// The billed dimensions in a row of usage, and the missing prices in it.
+pub const BILLED_DIMENSIONS_MAX: usize = 32;
 /// Bytes of one such entry.
 pub const BUDGET_ENTRY_LEN_MAX: usize = 320;
 /// The time after an expiry in which a report still sets the bill, in microseconds.

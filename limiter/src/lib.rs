@@ -42,10 +42,12 @@ pub use commands::Applied;
 pub use holder::{FastRequest, Holder, Miss, Report};
 pub use limit::throttle::Throttle;
 pub use model::api_key::{Action, ApiKey, BadKeyId, KeyId, Scope, SecretDigest};
+pub use model::billing::{BillDetails, BillTerms};
 pub use model::block::{
     Adopt, BlockEvent, CloseBlock, GrantPath, HolderId, OpenBlock, Settle, SyncBlocks, Units,
 };
-pub use model::budget::{Ineligible, Unpriced};
+pub use model::budget::Ineligible;
+pub use model::budget_entry::BudgetEntry;
 pub use model::calendar::{BeginPeriod, Calendar, CalendarPeriod};
 pub use model::command::{
     Acquire, Basis, Call, Cancel, ChangeKey, ClaimName, Command, DeleteResource, Detach, Extend,
@@ -83,8 +85,8 @@ pub use model::level::{
 };
 pub use model::load::{BadLoad, Load, Uncounted};
 pub use model::name::{
-    BadName, BudgetEntry, KeyName, LaneKey, LaneName, LimitName, NamePattern, Placement, PriceKey,
-    RequestId, ResourceName, RowName, ZoneName,
+    BadName, KeyName, LaneKey, LaneName, LimitName, NamePattern, Placement, PriceKey, RequestId,
+    ResourceName, RowName, ZoneName,
 };
 pub use model::numbers::{Bounds, Metadata, OutOfBounds, Priority, TtlMs, WaitMs};
 pub use model::outcome::{
@@ -95,7 +97,7 @@ pub use model::outcome::{
 pub use model::patch::{
     FeedbackPatch, LanePatch, LeasePatch, LimitPatch, Patch, QueuePatch, ResourcePatch,
 };
-pub use model::price::{Prices, SPEND};
+pub use model::price::{Prices, SPEND, Unpriced, base_of};
 pub use model::recovery::{LostNode, NameSample, RegionRestore};
 pub use model::spec::{
     Algorithm, Cost, Grants, InvalidResource, Kind, LeaseSpec, LimitDraft, LimitSpec, QueueSpec,

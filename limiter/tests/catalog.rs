@@ -217,6 +217,7 @@ impl World {
             metadata: ratequeue_limiter::Metadata::default(),
             lane: None,
             alternatives: Vec::new(),
+            terms: None,
         };
 
         let Ok(Reply::Acquired(view)) = self.group_mut(placement).apply(Command::Acquire(acquire))

@@ -200,6 +200,7 @@ impl Script {
                         billed: language::billing::billed(args)?,
                         counted: language::billing::counted(args)?,
                         counted_window_ms: args.lookup_parse("counted_window_ms")?,
+                        details: None,
                         basis: language::billing::basis(args)?,
                     }),
                 )

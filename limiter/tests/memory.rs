@@ -72,6 +72,7 @@ fn acquire(resource: &str, nth: u64) -> Command {
         metadata: Metadata::default(),
         lane: None,
         alternatives: Vec::new(),
+        terms: None,
     })
 }
 

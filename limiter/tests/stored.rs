@@ -76,6 +76,7 @@ fn acquire(key: &str, load: Load) -> Command {
         metadata: Metadata::new(BTreeMap::from([("job".to_owned(), "4711".to_owned())])).unwrap(),
         lane: None,
         alternatives: Vec::new(),
+        terms: None,
     })
 }
 
@@ -166,6 +167,7 @@ fn level_4_fields_have_fixed_numbers_and_set_the_level() {
         billed: None,
         counted: None,
         counted_window_ms: None,
+        details: None,
         basis: ratequeue_limiter::Basis::Unstated,
         lease,
         used: None,
@@ -212,6 +214,7 @@ fn pace_commands() -> Vec<Command> {
             billed: None,
             counted: None,
             counted_window_ms: None,
+            details: None,
             basis: ratequeue_limiter::Basis::Unstated,
             lease,
             used: None,
@@ -221,6 +224,7 @@ fn pace_commands() -> Vec<Command> {
             billed: None,
             counted: None,
             counted_window_ms: None,
+            details: None,
             basis: ratequeue_limiter::Basis::Unstated,
             lease,
             used: None,

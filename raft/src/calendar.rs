@@ -174,6 +174,7 @@ mod tests {
                 metadata: Default::default(),
                 lane: None,
                 alternatives: Vec::new(),
+                terms: None,
             }))
         }
     }

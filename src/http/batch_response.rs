@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use ratequeue_api::batch::Outcome;
 use ratequeue_limiter::Quotas;
 use serde::Serialize;
@@ -42,6 +43,8 @@ struct LocalItem<B> {
     outcome: Outcome<B>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ratelimit: Option<Arc<str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ratelimit_policy: Option<Arc<str>>,
 }
 
 impl<'a> BatchResponse<'a> {
@@ -75,7 +78,10 @@ impl<'a> BatchResponse<'a> {
         }
 
         let mut local = |text: &mut Vec<u8>, outcome, quotas: Option<_>| {
-            append(text, &LocalItem { outcome, ratelimit: quotas.map(|it| field.of(it)) })
+            let (ratelimit, policy) = quotas.map(|it| field.of(it)).unzip();
+            let ratelimit_policy =
+                policy.filter(|_| matches!(outcome, Outcome::Done { .. })).flatten();
+            append(text, &LocalItem { outcome, ratelimit, ratelimit_policy })
         };
         let span = result.and_then(|routed| match routed {
             Routed::Local(decided) => {
@@ -121,18 +127,25 @@ fn append(text: &mut Vec<u8>, item: &impl Serialize) -> Range<usize> {
     start..text.len()
 }
 
-/// Formats the field `ratelimit`, once for consecutive items that share their quotas.
+/// The remaining quota, and with budgets their policy.
+type QuotaTexts = (Arc<str>, Option<Arc<str>>);
+
+/// Formats the quotas, once for consecutive items that share them.
 #[derive(Default)]
-struct RateLimitField(Option<(Arc<Quotas>, Arc<str>)>);
+struct RateLimitField(Option<(Arc<Quotas>, QuotaTexts)>);
 
 impl RateLimitField {
-    fn of(&mut self, quotas: Arc<Quotas>) -> Arc<str> {
+    fn of(&mut self, quotas: Arc<Quotas>) -> QuotaTexts {
         self.0.take_if(|(last, _)| !Arc::ptr_eq(last, &quotas));
-        let (_, text) = self.0.get_or_insert_with(|| {
-            let header = rate_limit::remaining(&mut Text::new(), &quotas);
-            (quotas, String::from_utf8_lossy(&header).into())
+        let (_, texts) = self.0.get_or_insert_with(|| {
+            let text = |format: fn(&mut Text, &Quotas) -> Bytes| {
+                Arc::from(String::from_utf8_lossy(&format(&mut Text::new(), &quotas)))
+            };
+            let policy = (!quotas.budgets.is_empty()).then(|| text(rate_limit::policy));
+            let texts = (text(rate_limit::remaining), policy);
+            (quotas, texts)
         });
-        Arc::clone(text)
+        texts.clone()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Conversions between the wire types and the limiter's commands and views.
 
-mod billing;
+pub mod billing;
 pub mod days;
 mod definition;
 pub mod lanes;
@@ -159,7 +159,8 @@ pub fn released(Updated { value, warnings }: Updated<Released>, group: &str) -> 
     let id = format!("{group}.{}", value.id);
     let mut released = WireReleased::new(id, lease_state(value.state));
     (released.refunded, released.debited) = (amounts(&value.refunded), amounts(&value.debited));
-    (released.spend, released.warnings) = (value.spend, warnings);
+    (released.spend, released.estimated_spend) = (value.spend, value.estimated_spend);
+    released.warnings = warnings;
     released
 }
 

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use ratequeue_api::error::EARMARK;
 use ratequeue_api::{ErrorCode, Problem};
+use ratequeue_limiter::caps::EARMARK_RETRY_MS;
 use ratequeue_limiter::{
     Blocked, BudgetFault, BudgetRefusal, ClaimView, LeaseState, OutOfBounds, PauseCause, Quotas,
     Refusal, ResourceName, SPEND,
@@ -61,7 +63,7 @@ impl Failure {
     }
 
     fn paused(what: &str, retry_after_ms: u64) -> Self {
-        let detail = format!("{what} Retry in about {retry_after_ms} ms.");
+        let detail = format!("{what} {}", retry_hint(retry_after_ms));
         Self::new(ErrorCode::Paused, detail).retry_after(retry_after_ms)
     }
 
@@ -181,9 +183,9 @@ impl Failure {
             None => "",
         };
         let detail = format!(
-            "{what}{why} Blocked by: {}. Retry in about {} ms.",
+            "{what}{why} Blocked by: {}. {}",
             violated.join(", "),
-            blocked.retry_after_ms
+            retry_hint(blocked.retry_after_ms)
         );
         let mut failure = Self::new(code, detail);
         failure.problem.violated = Some(violated);
@@ -368,6 +370,14 @@ impl From<Refusal> for Failure {
     }
 }
 
+/// Suggests a delay, rounded up to a unit that suits it.
+fn retry_hint(ms: u64) -> String {
+    let units = [(86_400_000, "days"), (3_600_000, "hours"), (60_000, "minutes"), (1_000, "s")];
+    let (length, unit) =
+        units.into_iter().find(|(length, _)| ms >= 3 * length).unwrap_or((1, "ms"));
+    format!("Retry in about {} {unit}.", ms.div_ceil(length))
+}
+
 /// Explains a rejection by a budget of a resource in `group`.
 fn over_budget(BudgetRefusal { budget, fault }: &BudgetRefusal, group: Option<&Group>) -> Failure {
     let text = || format!("Budget {budget}: {}.", fault.refusal());
@@ -394,6 +404,18 @@ fn over_budget(BudgetRefusal { budget, fault }: &BudgetRefusal, group: Option<&G
             Failure::new(ErrorCode::LoadExceedsCapacity, text())
         }
         BudgetFault::DimensionNeeded { .. } | BudgetFault::BadName => Failure::bad_request(text()),
+        BudgetFault::Missing { field } => Failure::bad_request(text()).in_field(field),
+        BudgetFault::NoPrice(_) => Failure::bad_request(text()).in_field("prices"),
+        BudgetFault::Earmarked(limits) => {
+            let detail = format!(
+                "Budget {budget} fits the request, but running requests have earmarked the rest of it. \
+    Retry with a new Idempotency-Key when one of them may have ended."
+            );
+            let mut failure = Failure::new(ErrorCode::LimitExceeded, detail);
+            failure.problem.violated =
+                Some(limits.iter().map(|limit| format!("{EARMARK}{limit}")).collect());
+            failure.retry_after(EARMARK_RETRY_MS)
+        }
         BudgetFault::NotFound => {
             let placement = group.map_or("of the resource", Group::name);
             let detail = format!(

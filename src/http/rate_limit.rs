@@ -28,7 +28,7 @@ pub fn insert(headers: &mut HeaderMap, text: &mut Text, quotas: &Quotas) {
 }
 
 /// The value of `RateLimit-Policy`.
-fn policy(text: &mut Text, quotas: &Quotas) -> Bytes {
+pub fn policy(text: &mut Text, quotas: &Quotas) -> Bytes {
     list(text, quotas, |text, limit, _| {
         text.push(";q=").number(limit.quota.min(HEADER_INTEGER_MAX));
         match limit.window_ms {

@@ -77,8 +77,13 @@ pub fn batch_item(relayed: RelayReply) -> Result<Map<String, Value>, Failure> {
     let mut fields: Map<String, Value> =
         serde_json::from_slice(&body).map_err(|_| Failure::unknown_outcome())?;
     fields.insert("status".to_owned(), status.into());
-    if let Some((name, value)) = headers.into_iter().find(|(name, _)| name == names::RATE_LIMIT) {
-        fields.insert(name, String::from_utf8_lossy(&value).into());
+    for (name, value) in headers {
+        let field = match name.as_str() {
+            names::RATE_LIMIT => "ratelimit",
+            names::RATE_LIMIT_POLICY if fields.contains_key("budgets") => "ratelimit_policy",
+            _ => continue,
+        };
+        fields.insert(field.to_owned(), String::from_utf8_lossy(&value).into());
     }
     Ok(fields)
 }

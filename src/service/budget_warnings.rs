@@ -58,7 +58,7 @@ pub async fn unusable<T>(
 /// Returns the definitions that an entry can lead to: for a prefix, the template that matches all
 /// of its names, and the first resources.
 fn candidates(state: &State, entry: &BudgetEntry, now: LogTime) -> Vec<ResourceView> {
-    let name = ResourceName::new(entry.prefix().unwrap_or(entry.as_str())).ok();
+    let name = ResourceName::new(entry.prefix().unwrap_or(&entry.to_string())).ok();
     let template = name.as_ref().and_then(|name| state.template_of(name));
     let Some(prefix) = entry.prefix() else {
         return name.and_then(|name| state.resource(&name)).or(template).into_iter().collect();

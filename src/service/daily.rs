@@ -212,12 +212,19 @@ fn add(sum: &mut UsageRow, row: &UsageRow) {
             both.map(|(one, other)| one.saturating_add(other).min(caps::LOAD_MAX));
         add(sum.spend.get_or_insert(0), spend);
     }
-    for (name, units) in &row.dimensions {
-        add(sum.dimensions.entry(name.clone()).or_default(), *units);
+    for (sums, more, max) in [
+        (&mut sum.dimensions, &row.dimensions, caps::DIMENSIONS_PER_LOAD_MAX),
+        (&mut sum.billed, &row.billed, caps::BILLED_DIMENSIONS_MAX),
+    ] {
+        for (name, units) in more {
+            add(sums.entry(name.clone()).or_default(), *units);
+        }
+        while sums.len() > max {
+            sums.pop_last();
+        }
     }
-    while sum.dimensions.len() > caps::DIMENSIONS_PER_LOAD_MAX {
-        sum.dimensions.pop_last();
-    }
+    let unpriced = sum.unpriced.union(&row.unpriced).take(caps::BILLED_DIMENSIONS_MAX);
+    sum.unpriced = unpriced.cloned().collect();
 }
 
 #[cfg(test)]
@@ -230,12 +237,14 @@ mod tests {
     /// A row with every number and every dimension at its maximum.
     fn full_row(name: &RowName, initial: char) -> UsageRow {
         let max = caps::LOAD_MAX;
-        let dimensions = (0..caps::DIMENSIONS_PER_LOAD_MAX).map(|n| format!("{initial}{n:031}"));
+        let names = |count| (0..count).map(|n| format!("{initial}{n:031}"));
         UsageRow {
             key: UsageKey { resource: name.clone(), lane: name.clone(), day: i32::MAX },
             leases: max,
             used: max,
-            dimensions: dimensions.map(|name| (name, max)).collect(),
+            dimensions: names(caps::DIMENSIONS_PER_LOAD_MAX).map(|name| (name, max)).collect(),
+            billed: names(caps::BILLED_DIMENSIONS_MAX).map(|name| (name, max)).collect(),
+            unpriced: names(caps::BILLED_DIMENSIONS_MAX).collect(),
             spend: Some(max),
             estimated: max,
             estimated_spend: Some(max),

@@ -34,7 +34,7 @@ pub async fn decide(
     edit.attempt.scope = caller.patterns(Action::Resources);
     for _ in 0..ROUNDS_MAX {
         let decision = if level(group).await? < LEVEL_EDITS {
-            level_9::decide(node, group, &edit, caller).await?
+            level_9::decide(node, group, &level_9::lowered(&edit), caller).await?
         } else {
             scoped::submit(member, group, Command::Edit(edit.clone().into()), caller).await?
         };
@@ -61,6 +61,7 @@ pub async fn predict(
 ) -> Result<Decision, ServiceError> {
     edit.attempt.scope = caller.patterns(Action::Resources);
     let is_early = level(group).await? < LEVEL_EDITS;
+    let edit = if is_early { level_9::lowered(&edit) } else { edit };
     if is_early && !level_9::can_store(&edit) {
         return Err(SubmitError::FeatureNotEnabled { behind: None }.into());
     }

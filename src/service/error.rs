@@ -164,7 +164,9 @@ impl ServiceError {
         if let Refusal::Budget(budget) = refusal {
             return matches!(
                 budget.fault,
-                BudgetFault::LimitExceeded(_) | BudgetFault::Paused { .. }
+                BudgetFault::LimitExceeded(_)
+                    | BudgetFault::Paused { .. }
+                    | BudgetFault::Earmarked(_)
             );
         }
         matches!(

@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use ratequeue_limiter::{
-    Action, Blocked, Command, Extend, LaneName, LeaseId, LeaseView, Load, Phase, Release, Released,
-    Reply, ResourceName,
+    Action, Blocked, Command, Extend, LEVEL_EDITS, LaneName, LeaseId, LeaseView, Load, Phase,
+    Release, Released, Reply, ResourceName,
 };
 use ratequeue_raft::Group;
 use tokio::time::Instant;
@@ -197,7 +197,7 @@ impl Service {
         let group = self.node.joined_member().ok()?.group_of(group)?;
         authorize_locally(group, release.lease, &context.caller, Action::Resources)?.ok()?;
         let permit = Permit { lease: release.lease, owner: context.caller.key_id() };
-        let submission = || Submission::new(group, Command::Release(release.clone()));
+        let submission = || submit_release(group, release);
         (!permit.is_unsettled(group)).then(submission)
     }
 
@@ -214,7 +214,7 @@ impl Service {
                 Some(started) => started,
                 None => {
                     authorize(group, release.lease, &context.caller, Action::Resources).await?;
-                    Submission::new(group, Command::Release(release.clone()))
+                    submit_release(group, release)
                 }
             };
             let report = match &release.counted {
@@ -296,6 +296,14 @@ impl Service {
             router.by_resource(&query.resource, read).await,
         )
     }
+}
+
+fn submit_release(group: &Group, release: &Release) -> Submission {
+    let accepted = match group.level() {
+        LEVEL_EDITS.. => release.clone(),
+        _ => group.read(|state| state.release_at_level_9(release)),
+    };
+    Submission::new(group, Command::Release(accepted))
 }
 
 /// Waits for the decision on a release or extend. Returns its reply, warnings and log index.

@@ -30,6 +30,13 @@ pub fn can_store(edit: &Edit) -> bool {
     }
 }
 
+/// The edit with the meaning that it has in such a group.
+pub fn lowered(edit: &Edit) -> Edit {
+    let mut edit = edit.clone();
+    edit.change.lower_budgets();
+    edit
+}
+
 /// The result of a review, as such a group stores it.
 pub fn stored(view: ResourceView) -> ResourceView {
     let spec = Arc::new(ResourceSpec { uncapped_waits: false, ..(*view.spec).clone() });

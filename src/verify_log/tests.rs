@@ -111,6 +111,7 @@ impl Group {
             metadata: Metadata::default(),
             lane: None,
             alternatives: Vec::new(),
+            terms: None,
         })
     }
 

@@ -6,11 +6,11 @@ use crate::lease::budgets::Quote;
 use crate::lease::transitions::Submission;
 use crate::model::command::{Acquire, NO_CALL};
 use crate::model::event::{EventKind, Rejection};
-use crate::model::hash::hash_of;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::name::LaneName;
 use crate::model::outcome::{LeaseState, Outcome, Refusal, Reply};
 use crate::state::admission::Request;
+use crate::state::admission::budget::Payer;
 use crate::state::admission::terms::Terms;
 use crate::state::lanes::Lane;
 use crate::state::lease::{DEFAULT_LANE, LeaseStage};
@@ -35,8 +35,7 @@ impl State {
         mut acquire: Acquire,
         call: u64,
     ) -> Outcome {
-        acquire.omit_default_lane();
-        let body = hash_of(&acquire);
+        let body = acquire.normalize(self.level());
         match self.find_retry(entry, &acquire.request)? {
             Some(Retained::Lease(seq)) => return self.retry_acquire(entry, seq, body, call),
             Some(Retained::Change(id)) => return Err(self.refuse_reused(id, body)),
@@ -169,7 +168,7 @@ impl State {
         }
         let mut quote = None;
         if resource.spec.is_billed() {
-            let mut result = self.quote(entry, id, load, lane, &acquire.metadata);
+            let mut result = self.quote(entry, id, load, Payer::of(acquire));
             if let Err(Refusal::Budget(refusal)) = &mut result {
                 self.estimate_budget(refusal, id, load, now);
             }

@@ -8,7 +8,6 @@ use crate::model::block::{
 };
 use crate::model::command::NO_CALL;
 use crate::model::event::EventKind;
-use crate::model::hash::hash_of;
 use crate::model::ids::{BlockId, LeaseSeq, ResourceId};
 use crate::model::lease_id::LeaseId;
 use crate::model::load::Load;
@@ -98,8 +97,7 @@ impl State {
         if lease.number() != id.permit(block.settled) {
             return Ok(());
         }
-        acquire.omit_default_lane();
-        let (body, is_alive) = (hash_of(&acquire), self.is_alive(resource));
+        let (body, is_alive) = (acquire.normalize(self.level()), self.is_alive(resource));
 
         let block = self.edit_block(id)?;
         // The holder spelled the dimensions by the limits of the block, which may have changed.
@@ -307,5 +305,6 @@ fn permit_record(block: &Block, lease: LeaseId, request: RequestId, now: LogTime
         share: None,
         is_fast: true,
         bill: None,
+        terms: None,
     }
 }

@@ -168,7 +168,7 @@ impl State {
             let first = self.indexes.copies.idle.first();
             let expired = first.filter(|(at, _)| entry.now.since_us(*at) >= caps::COPY_KEPT_US);
             let Some(&(_, id)) = expired else { break };
-            if self.indexes.charged.contains(&id) {
+            if self.indexes.bills.charged.contains(&id) {
                 self.edit_copy(id, |record| {
                     record.copy_mut().into_iter().for_each(|copy| copy.renewed = entry.now);
                 })?;

@@ -61,7 +61,10 @@ impl State {
                 let spend =
                     lease.spend().map(|spend| if state == LeaseState::Lapsed { 0 } else { spend });
                 let unpriced = lease.bill.as_ref().and_then(|bill| bill.unpriced.clone());
-                Ok(Reply::Released(Released { id, state, refunded, debited, spend, unpriced }))
+                let estimated_spend = lease.bill.as_ref().map_or(0, |bill| bill.estimated_spend);
+                let released =
+                    Released { id, state, refunded, debited, spend, unpriced, estimated_spend };
+                Ok(Reply::Released(released))
             }
             LeaseState::Expired => Err(Refusal::LeaseExpired),
             state @ (LeaseState::TimedOut

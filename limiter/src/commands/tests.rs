@@ -34,6 +34,7 @@ fn acquire(key: &str) -> Command {
         metadata: Metadata::default(),
         lane: None,
         alternatives: Vec::new(),
+        terms: None,
     })
 }
 

@@ -7,7 +7,6 @@ use crate::caps;
 use crate::lease::access::Legacy;
 use crate::lease::billing::UsageReport;
 use crate::model::command::{NO_CALL, Withdraw};
-use crate::model::hash::hash_of;
 use crate::model::ids::LeaseSeq;
 use crate::model::outcome::{LeaseState, Outcome, Refusal, Reply};
 use crate::state::lease::LeaseStage;
@@ -26,8 +25,7 @@ impl State {
 
     pub(super) fn withdraw_acquire(&mut self, entry: &mut Entry, withdraw: Withdraw) -> Outcome {
         let Withdraw { mut acquire, is_shared } = withdraw;
-        acquire.omit_default_lane();
-        let body = hash_of(&acquire);
+        let body = acquire.normalize(self.level());
         Err(match self.find_retry(entry, &acquire.request)? {
             Some(Retained::Lease(seq)) if is_shared => {
                 return self.retry_acquire(entry, seq, body, NO_CALL);

@@ -201,8 +201,9 @@ impl Holder {
             block.first_token + held.granted,
         );
         held.granted += 1;
-        held.unsettled
-            .push_back((Settle { lease, acquire: acquire.clone(), ttl_ms, call }, is_keyed));
+        // A resource with fast grants has no budgets, and its group may be below level 10.
+        let settled = Acquire { terms: None, ..acquire.clone() };
+        held.unsettled.push_back((Settle { lease, acquire: settled, ttl_ms, call }, is_keyed));
         self.keys.extend(is_keyed.then(|| acquire.request.clone()));
         Ok(LeaseView {
             id: lease,

@@ -4,12 +4,15 @@ use crate::caps;
 use crate::lease::usage::ReportKind;
 use crate::limit::gate::Origin;
 use crate::limit::{Counter, Limit};
+use crate::model::billing::BillDetails;
 use crate::model::command::{Basis, Release};
 use crate::model::event::{BudgetEvent, Corrections, UsageChange};
 use crate::model::feedback::WorkOutcome;
 use crate::model::ids::LeaseSeq;
 use crate::model::level::Level;
 use crate::model::load::{Load, find_dimension};
+use crate::model::name::ResourceName;
+use crate::model::price::base_of;
 use crate::model::spec::TrueUp;
 use crate::state::admission::budget::Amounts;
 use crate::state::bill::{Bill, BudgetCharge};
@@ -27,9 +30,12 @@ pub(crate) struct UsageReport<'a> {
     /// The longest window to which `counted` applies.
     pub counted_window_ms: Option<u64>,
     pub basis: Basis,
+    pub details: Option<&'a BillDetails>,
+    /// True if the holder says that the work has failed.
+    pub has_failed: bool,
 }
 
-impl UsageReport<'_> {
+impl<'a> UsageReport<'a> {
     /// Returns true if the work of a lease never started. An extend proves that it did, unless the
     /// sender made it and reported no usage.
     pub fn is_unused(self, lease: &LeaseRecord) -> bool {
@@ -40,39 +46,22 @@ impl UsageReport<'_> {
         }
     }
 
-    /// Returns true if the bill of a lease, which this release has corrected, is its real usage.
-    /// `usage` is as for [`State::correct_bill`].
-    pub fn is_measured(self, lease: &LeaseRecord, usage: Option<&Load>) -> bool {
-        let has_totals = lease.has_totals();
-        let is_known = match lease.bill.as_deref() {
-            Some(Bill { unpriced: Some(_), .. }) => false,
-            Some(Bill { spend: Some(_), .. }) if self.billed.is_some() => true,
-            Some(Bill { spend: Some(_), .. }) if usage.is_some() => !self.keeps_reservation(lease),
-            // Running totals alone do not replace a higher reservation.
-            Some(Bill { spend: Some(spend), floor, .. }) => has_totals && spend <= floor,
-            Some(_) | None => usage.is_some() || has_totals,
-        };
-        is_known && matches!(self.basis, Basis::Unstated | Basis::Measured)
-    }
-
-    /// Returns true if `used` omits a dimension, whose load then stands for its usage.
-    fn keeps_reservation(self, lease: &LeaseRecord) -> bool {
-        let Some(used @ Load::Map(_)) = self.used else { return false };
-        lease.load.dimensions().any(|(name, units)| {
-            let total = lease.progress.as_ref().and_then(|it| it.usage.dimensions.get(name));
-            used.dimension(name.as_str()).is_none() && units > total.copied().unwrap_or(0)
-        })
+    pub fn details(self) -> &'a BillDetails {
+        self.details.unwrap_or(BillDetails::NONE)
     }
 }
 
 impl<'a> From<&'a Release> for UsageReport<'a> {
-    fn from(Release { used, billed, counted, counted_window_ms, basis, .. }: &'a Release) -> Self {
+    fn from(release: &'a Release) -> Self {
+        let Release { used, billed, counted, counted_window_ms, basis, details, .. } = release;
         Self {
             used: used.as_ref(),
             billed: billed.as_ref(),
             counted: counted.as_ref(),
             counted_window_ms: *counted_window_ms,
             basis: *basis,
+            details: details.as_deref(),
+            has_failed: release.feedback.outcome == Some(WorkOutcome::Failed),
         }
     }
 }
@@ -119,21 +108,30 @@ impl State {
     ) -> Result<bool, InvariantViolation> {
         let level = self.level();
         let lease = self.records.edit_lease(seq)?;
-        let is_waived = is_waived(lease, report) || report.is_unused(lease);
+        let is_waived = is_waived(lease, report, level) || report.is_unused(lease);
         let is_extend = kind == ReportKind::Running && lease.is_held();
+        let BillDetails { spend, paid, .. } = report.details();
+        if spend.is_some() {
+            lease.bill.get_or_insert_default();
+        }
         let Some(bill) = &mut lease.bill else { return Ok(false) };
+        bill.is_paid |= paid.is_some();
         if let (true, Some(progress)) = (is_extend, &lease.progress) {
             let totals = [
                 Load::Scalar(progress.usage.scalar),
                 Load::Map(progress.usage.dimensions.clone().into()),
             ];
-            let spends = totals.iter().filter_map(|total| bill.prices.spend(total, level).ok());
+            let spends = totals.iter().filter_map(|it| bill.prices.spend_of_report(it, level).ok());
             bill.floor = spends.fold(bill.floor, u64::max);
         }
         if !is_waived {
-            bill.reprice(report.billed.or(usage), kind, level);
+            match spend {
+                Some(_) => (bill.spend, bill.unpriced) = (*spend, None),
+                None => bill.reprice(report.billed.or(usage), kind, level),
+            }
             let amounts = Amounts { load: usage, spend: bill.spend };
-            self.adjust_budgets(entry, seq, Adjustment::To(amounts, kind))?;
+            let paid = paid.as_deref().unwrap_or_default();
+            self.adjust_budgets(entry, seq, Adjustment::To(amounts, kind), paid)?;
         } else if kind == ReportKind::Final {
             (bill.spend, bill.unpriced) = (bill.spend.and(Some(0)), None);
             self.refund_budgets(entry, seq)?;
@@ -147,14 +145,16 @@ impl State {
         entry: &mut Entry,
         seq: LeaseSeq,
     ) -> Result<(), InvariantViolation> {
-        self.adjust_budgets(entry, seq, Adjustment::Undo)
+        self.adjust_budgets(entry, seq, Adjustment::Undo, &[])
     }
 
+    /// Corrects the charges to all budgets. Those that another lease has `paid` are refunded.
     fn adjust_budgets(
         &mut self,
         entry: &mut Entry,
         seq: LeaseSeq,
         adjustment: Adjustment<'_>,
+        paid: &[ResourceName],
     ) -> Result<(), InvariantViolation> {
         let level = self.level();
         let record = self.records.edit_lease(seq)?;
@@ -173,6 +173,8 @@ impl State {
             if !self.reach_budget(entry, budget.id)? {
                 continue;
             }
+            let adjustment =
+                if paid.contains(&budget.name) { Adjustment::Undo } else { adjustment };
             let mut made = Corrections::default();
             let record = self.records.edit_resource(budget.id)?;
             let is_copy = record.copy().is_some();
@@ -199,8 +201,12 @@ impl State {
 }
 
 /// Returns true if the provider has throttled a lease, and no report has any output.
-fn is_waived(lease: &LeaseRecord, UsageReport { used, billed, .. }: UsageReport<'_>) -> bool {
-    let outputs = used.into_iter().chain(billed).filter_map(|load| load.dimension("output"));
+fn is_waived(lease: &LeaseRecord, report: UsageReport<'_>, level: Level) -> bool {
+    let reports = || report.used.into_iter().chain(report.billed);
+    let qualified = reports().flat_map(Load::dimensions).filter_map(|(name, units)| {
+        (level.itemizes_bills() && base_of(name.as_str()) == Some("output")).then_some(units)
+    });
+    let outputs = reports().filter_map(|load| load.dimension("output")).chain(qualified);
     let earlier = lease
         .progress
         .iter()
@@ -213,7 +219,7 @@ impl Bill {
     /// Prices a report. Only a final one can lower the spend.
     fn reprice(&mut self, usage: Option<&Load>, kind: ReportKind, level: Level) {
         let Some(charged) = self.spend else { return };
-        let priced = usage.map(|usage| self.prices.spend(usage, level));
+        let priced = usage.map(|usage| self.prices.spend_of_report(usage, level));
         let (price, unpriced) = match priced.unwrap_or(Ok(charged)) {
             Ok(price) if kind == ReportKind::Final => (price, None),
             Ok(price) => (price.max(charged), None),

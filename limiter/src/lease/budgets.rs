@@ -5,16 +5,17 @@ use smallvec::SmallVec;
 use crate::caps;
 use crate::limit::Charge;
 use crate::model::budget::Ineligible;
+use crate::model::budget_entry::BudgetEntry;
 use crate::model::event::{BudgetEvent, EventKind, UsageChange};
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::level::Level;
 use crate::model::load::Load;
-use crate::model::name::{BudgetEntry, LaneName, LimitName, ResourceName};
-use crate::model::numbers::Metadata;
+use crate::model::name::{LimitName, ResourceName};
 use crate::model::outcome::{BudgetFault, BudgetRefusal, Refusal};
-use crate::model::price::Prices;
-use crate::state::admission::budget::Amounts;
-use crate::state::bill::{Bill, BudgetCharge, BudgetCharges};
+use crate::model::price::{Prices, SPEND};
+use crate::model::spec::{ResourceSpec, TrueUp};
+use crate::state::admission::budget::{Amounts, Payer};
+use crate::state::bill::{Bill, BudgetCharge, BudgetCharges, Earmark};
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -26,6 +27,10 @@ pub(crate) struct Quote {
     budgets: SmallVec<[(ResourceId, bool); caps::BUDGETS_MAX]>,
     /// The shadow budgets that would reject the request, with their names.
     over: Vec<(BudgetEntry, String)>,
+    /// The most that the request can use, and the spend for that.
+    most: Option<(Load, Option<u64>)>,
+    /// The number of enforced budgets, which come first.
+    enforced: usize,
 }
 
 impl State {
@@ -36,28 +41,55 @@ impl State {
         entry: &mut Entry,
         id: ResourceId,
         load: &Load,
-        lane: &LaneName,
-        metadata: &Metadata,
+        payer: Payer<'_>,
     ) -> Result<Box<Quote>, Refusal> {
-        let spec = self.records.resource(id)?.spec.clone();
-        let spend = price(&spec.prices, load, self.level())?;
+        let (spec, level) = (self.records.resource(id)?.spec.clone(), self.level());
+        let spend = price(&spec.prices, load, level)?;
         let amounts = Amounts::of_request(load, spend, &spec.prices);
-        let mut quote = Box::new(Quote { spend, budgets: SmallVec::new(), over: Vec::new() });
+        let earmark = payer.terms.earmark.as_ref();
+        let most = earmark.filter(|_| !spec.budgets.is_empty() && matches!(load, Load::Map(_)));
+        let most = most.map(|most| load.raised_to(most)).map(|most| {
+            let spend = spend.map(|_| spec.prices.spend_of_earmark(&most, level));
+            (most, spend)
+        });
+        let mut quote = Box::new(Quote {
+            spend,
+            budgets: SmallVec::new(),
+            over: Vec::new(),
+            most,
+            enforced: 0,
+        });
+        let mut earmarked = None;
 
         for (configured, is_shadow) in spec.budget_entries() {
-            let name = configured.expand(lane, metadata);
-            let fault = match self.open_budget(entry, id, name.as_deref())? {
+            let Some(name) = payer.budget(configured) else { continue };
+            let opened = match &name {
+                Ok(name) => self.open_budget(entry, id, name)?,
+                Err(fault) => Err(fault.clone()),
+            };
+            let fault = match opened {
                 Ok(budget) if quote.budgets.iter().any(|(other, _)| *other == budget) => None,
                 Ok(budget) => {
-                    let fault = self.records.resource(budget)?.budget_fault(amounts, entry.now);
+                    let record = self.records.resource(budget)?;
+                    let mut fault = record.budget_fault(amounts, entry.now);
+                    if !is_shadow {
+                        quote.enforced += 1;
+                        fault = fault.or_else(|| missing_price(&spec.prices, &record.spec, payer));
+                        if let (Some((most, spend)), None) = (&quote.most, &earmarked) {
+                            let most = Amounts::of_request(most, *spend, &spec.prices);
+                            let budget_name = || record.name.to_string();
+                            earmarked = (self.earmark_fault(budget, most, entry.now))
+                                .map(|fault| BudgetRefusal { budget: budget_name(), fault });
+                        }
+                    }
                     quote.budgets.push((budget, fault.is_some()));
                     fault
                 }
                 Err(fault) => Some(fault),
             };
             let Some(fault) = fault else { continue };
-            let name = name.filter(|_| fault != BudgetFault::BadName);
-            let budget = name.unwrap_or_else(|| configured.to_string());
+            let name = name.ok().filter(|_| fault != BudgetFault::BadName);
+            let budget = name.unwrap_or_else(|| configured.without_fallbacks());
             if !is_shadow {
                 let over = BudgetEvent::Over { entry: configured.clone(), is_shadow };
                 entry.emit(self.records.resource(id)?, EventKind::Budget(over));
@@ -67,7 +99,7 @@ impl State {
                 quote.over.push((configured.clone(), budget));
             }
         }
-        Ok(quote)
+        earmarked.map_or(Ok(quote), |refusal| Err(Refusal::Budget(Box::new(refusal))))
     }
 
     /// Like [`State::quote`], for a waiter that a resource is about to grant.
@@ -78,9 +110,9 @@ impl State {
         seq: LeaseSeq,
     ) -> Result<Box<Quote>, Refusal> {
         let lease = self.records.lease(seq)?;
-        let (load, lane, metadata) =
-            (lease.load.clone(), lease.lane().clone(), lease.metadata.clone());
-        self.quote(entry, id, &load, &lane, &metadata)
+        let (load, lane) = (lease.load.clone(), lease.named_lane().cloned());
+        let (metadata, terms) = (lease.metadata.clone(), lease.terms.clone());
+        self.quote(entry, id, &load, Payer::new(lane.as_ref(), &metadata, terms.as_deref()))
     }
 
     /// Finds or instantiates a budget of a resource, or else finds its copy, and checks that it is eligible.
@@ -88,9 +120,8 @@ impl State {
         &mut self,
         entry: &mut Entry,
         resource: ResourceId,
-        name: Option<&str>,
+        name: &str,
     ) -> Result<Result<ResourceId, BudgetFault>, InvariantViolation> {
-        let Some(name) = name else { return Ok(Err(BudgetFault::BadName)) };
         let id = match self.find_named(name) {
             Some(id) if id == resource => {
                 return Ok(Err(BudgetFault::Ineligible(Ineligible::Itself)));
@@ -155,7 +186,11 @@ impl State {
         }
 
         let amounts = Amounts { load: Some(&load), spend: quote.spend };
-        for (id, is_over) in quote.budgets {
+        let most =
+            quote.most.as_ref().map(|(most, spend)| Amounts { load: Some(most), spend: *spend });
+        for (nth, (id, is_over)) in quote.budgets.into_iter().enumerate() {
+            let most = most.filter(|_| nth < quote.enforced);
+            bill.earmarks.extend(most.and_then(|most| self.earmark(id, amounts, most)));
             let budget = self.records.edit_resource(id)?;
             let (name, is_copy) = (budget.name.clone(), budget.copy().is_some());
             let limits = budget.limits_mut().map(|mut limit| {
@@ -175,9 +210,20 @@ impl State {
             self.emit_for_budget(entry, id, charged)?;
             bill.budgets.push(charges);
         }
-        bill.list(&mut self.indexes.charged);
+        bill.list(&mut self.indexes.bills);
         self.records.edit_lease(seq)?.bill = Some(bill);
         Ok(())
+    }
+
+    /// The earmark for what a request may cost a budget beyond its charge, if anything.
+    fn earmark(&self, id: ResourceId, charged: Amounts<'_>, most: Amounts<'_>) -> Option<Earmark> {
+        let units = self.records.resources.get(id)?.limits().filter_map(|limit| {
+            let cost = &limit.spec.cost;
+            let more = most.units(cost)?.saturating_sub(charged.units(cost).unwrap_or(0));
+            // Such a limit never counts more than the load.
+            (more > 0 && limit.spec.true_up != TrueUp::None).then_some((limit.counter.id, more))
+        });
+        Some(Earmark { budget: id, units: units.collect() }).filter(|it| !it.units.is_empty())
     }
 
     /// Reports a change to the counters of a budget, and has the budget advanced if that may matter.
@@ -196,6 +242,13 @@ impl State {
         }
         self.mark_changed(entry, id)
     }
+}
+
+/// The fault of a request whose work would run for free under a budget of money.
+fn missing_price(prices: &Prices, budget: &ResourceSpec, payer: Payer<'_>) -> Option<BudgetFault> {
+    let needed = payer.terms.priced_by.as_ref().filter(|_| budget.counts(SPEND))?;
+    let is_covered = needed.iter().any(|key| prices.given(key.as_str()).is_some());
+    (!is_covered).then(|| BudgetFault::NoPrice(needed.first().cloned()))
 }
 
 /// The spend of a request; `None` without prices.

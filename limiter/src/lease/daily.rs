@@ -1,5 +1,6 @@
 //! Counts a lease in daily usage. `state/daily/` keeps the rows.
 
+use crate::lease::measure::Measure;
 use crate::model::ids::LeaseSeq;
 use crate::model::load::Load;
 use crate::model::name::{LaneName, RowName};
@@ -15,23 +16,23 @@ impl State {
         &mut self,
         seq: LeaseSeq,
         reported: Option<Load>,
-        is_measured: bool,
+        measure: &Measure,
     ) -> Result<(), InvariantViolation> {
-        let is_measured =
-            if self.level().marks_estimates() { is_measured } else { reported.is_some() };
+        let unmarked = Measure::whole(reported.is_some());
+        let measure = if self.level().marks_estimates() { measure } else { &unmarked };
         let lease = self.records.lease(seq)?;
         let Some((load, lane)) = terms(lease) else {
             return self.await_settle(
                 seq,
                 match reported {
-                    Some(reported) if !is_measured => Adoption::Estimated { reported },
+                    Some(reported) if !measure.is_measured => Adoption::Estimated { reported },
                     reported => Adoption::Ended { reported },
                 },
             );
         };
         let (usage, lane) = (reported.unwrap_or_else(|| load.clone()), lane.clone());
         let has_expired = lease.expiry().is_some();
-        let posting = self.count(seq, &lane, &increment(&usage, lease.spend(), is_measured))?;
+        let posting = self.count(seq, &lane, &increment(&usage, lease.spend(), measure))?;
         if has_expired && let Some(bill) = &mut self.records.edit_lease(seq)?.bill {
             bill.expiry.iter_mut().for_each(|expiry| expiry.posting = posting);
         }
@@ -45,21 +46,27 @@ impl State {
         seq: LeaseSeq,
         totals: Option<&Load>,
         spent: Option<u64>,
-        report: Option<(Option<Load>, bool)>,
+        report: Option<(Option<Load>, Measure)>,
     ) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         let Some((load, lane)) = terms(lease) else {
             return match report {
-                Some((reported, is_measured)) => self.count_lease(seq, reported, is_measured),
+                Some((reported, measure)) => self.count_lease(seq, reported, &measure),
                 None => self.await_settle(seq, Adoption::Unsettled),
             };
         };
         let Some(posting) = lease.expiry().and_then(|expiry| expiry.posting) else { return Ok(()) };
         let (load, pair) = (load.clone(), RowName::pair(&lease.resource_name, lane));
-        let new = report.as_ref().map_or_else(Increment::default, |(reported, is_measured)| {
-            increment(reported.as_ref().unwrap_or(&load), lease.spend(), *is_measured)
+        let new = report.as_ref().map_or_else(Increment::default, |(reported, measure)| {
+            increment(reported.as_ref().unwrap_or(&load), lease.spend(), measure)
         });
-        self.amend_usage(pair, posting, &increment(totals.unwrap_or(&load), spent, false), &new);
+        let unreported = Measure::default();
+        self.amend_usage(
+            pair,
+            posting,
+            &increment(totals.unwrap_or(&load), spent, &unreported),
+            &new,
+        );
         Ok(())
     }
 
@@ -89,14 +96,12 @@ impl State {
             (excess > 0).then_some((name.as_str(), excess))
         });
         let more = Increment {
-            leases: 0,
-            estimated: 0,
-            estimated_spend: 0,
             used: reported
                 .as_ref()
                 .map_or(0, |usage| usage.total().saturating_sub(counted.total())),
             spend: lease.spend().zip(spent).map(|(spend, spent)| spend.saturating_sub(spent)),
             dimensions: dimensions.collect(),
+            ..Increment::default()
         };
         let is_any = more.used > 0 || more.spend > Some(0) || !more.dimensions.is_empty();
         if is_any { self.count(seq, &lane.clone(), &more).map(drop) } else { Ok(()) }
@@ -120,10 +125,12 @@ impl State {
             Adoption::Settled { load: load.clone(), lane: lane.unwrap_or(LaneName::DEFAULT) };
         match std::mem::replace(adoption, settled) {
             Adoption::Ended { reported } => {
-                let is_measured = reported.is_some();
-                self.count_lease(seq, reported, is_measured)
+                let measure = Measure::whole(reported.is_some());
+                self.count_lease(seq, reported, &measure)
             }
-            Adoption::Estimated { reported } => self.count_lease(seq, Some(reported), false),
+            Adoption::Estimated { reported } => {
+                self.count_lease(seq, Some(reported), &Measure::default())
+            }
             Adoption::Unsettled | Adoption::Settled { .. } => Ok(()),
         }
     }
@@ -156,13 +163,15 @@ fn terms(lease: &LeaseRecord) -> Option<(&Load, &LaneName)> {
 }
 
 /// The contribution of one lease to a row.
-fn increment(usage: &Load, spend: Option<u64>, is_measured: bool) -> Increment<'_> {
+fn increment<'a>(usage: &'a Load, spend: Option<u64>, measure: &'a Measure) -> Increment<'a> {
     Increment {
         leases: 1,
-        estimated: (!is_measured).into(),
+        estimated: (!measure.is_measured).into(),
         used: usage.total(),
         spend,
-        estimated_spend: spend.filter(|_| !is_measured).unwrap_or(0),
+        estimated_spend: measure.estimated_part_of(spend),
         dimensions: usage.dimensions().map(|(name, units)| (name.as_str(), units)).collect(),
+        billed: measure.billed().collect(),
+        unpriced: measure.unpriced.iter().map(|name| name.as_str()).collect(),
     }
 }

@@ -179,7 +179,7 @@ impl State {
         let record = self.records.edit_resource(id)?;
         self.indexes.unlist_instance(id, &record.name, before);
         self.indexes.list_instance(id, &record.name, eviction);
-        if is_idle && !self.indexes.charged.contains(&id) {
+        if is_idle && !self.indexes.bills.charged.contains(&id) {
             record.counters.iter_mut().for_each(|counter| counter.rebase());
         }
         if let Some(instance) = record.instance_mut() {
@@ -196,7 +196,7 @@ impl State {
             !resource.deleted
                 && resource.instance().is_some_and(is_past)
                 && resource.backoff_until() <= now
-                && !self.indexes.charged.contains(&id)
+                && !self.indexes.bills.charged.contains(&id)
                 && resource.limits().all(|limit| limit.is_empty(now))
         })
     }

@@ -63,7 +63,7 @@ impl State {
             })?;
         }
         let record = self.records.edit_lease(lease.number())?;
-        record.bill.iter_mut().for_each(|bill| bill.close(&mut self.indexes.charged));
+        record.bill.iter_mut().for_each(|bill| bill.close(&mut self.indexes.bills));
         record.progress.insert(Box::default()).is_released = true;
         Ok(())
     }
@@ -85,8 +85,8 @@ impl State {
         if amends {
             let is_free =
                 self.correct_bill(entry, seq, report, usage.as_ref(), ReportKind::Final)?;
-            let is_measured = report.is_measured(self.records.lease(seq)?, usage.as_ref());
-            let reported = (!is_free).then(|| (usage.or_else(|| totals.clone()), is_measured));
+            let measure = self.measure(seq, report, usage.as_ref())?;
+            let reported = (!is_free).then(|| (usage.or_else(|| totals.clone()), measure));
             self.recount_lease(seq, totals.as_ref(), spent, reported)?;
         } else if !self.correct_bill(entry, seq, report, usage.as_ref(), ReportKind::Running)? {
             self.count_excess(seq, totals, spent, usage)?;

@@ -19,7 +19,7 @@ impl State {
         entry.advance_on_exit = true;
         let lease = self.records.lease(seq)?;
         let ending = if lease.is_held() {
-            let has_bill = lease.bill.is_some();
+            let has_bill = lease.bill.is_some() || report.details().spend.is_some();
             if lease.is_deferred() {
                 self.abort_deferral(entry, seq)?;
             }
@@ -42,7 +42,7 @@ impl State {
                     ending.used.as_ref(),
                     ReportKind::Final,
                 )?;
-            ending.is_measured = report.is_measured(self.records.lease(seq)?, ending.used.as_ref());
+            ending.measure = self.measure(seq, report, ending.used.as_ref())?;
             ending
         } else if self.level().rejects_left_over()
             && !lease.places().into_iter().any(|id| self.is_alive(id))

@@ -20,6 +20,7 @@ use crate::caps;
 use crate::collections::index;
 use crate::lease::budgets::Quote;
 use crate::lease::late::await_report;
+use crate::lease::measure::Measure;
 use crate::model::block::GrantPath;
 use crate::model::command::Acquire;
 use crate::model::event::{Corrections, EndDetails, EventKind, Rejection, UsageChange};
@@ -65,8 +66,8 @@ pub(crate) struct Ending {
     pub is_turn_corrected: bool,
     /// True if the provider throttled the lease, so that it does not count.
     pub is_waived: bool,
-    /// True if the release has the real usage.
-    pub is_measured: bool,
+    /// The extent to which the release has the real usage.
+    pub measure: Measure,
 }
 
 impl Ending {
@@ -79,7 +80,7 @@ impl Ending {
             used: None,
             is_turn_corrected: false,
             is_waived: false,
-            is_measured: false,
+            measure: Measure::default(),
         }
     }
 
@@ -95,7 +96,8 @@ impl Ending {
 
     fn details(&self, lease: &LeaseRecord) -> Option<Box<EndDetails>> {
         if !self.is_used() {
-            let budget = self.refusal.as_ref()?.budget()?.to_owned();
+            let refusal = self.refusal.as_deref().filter(|it| Rejection::of(it).is_some())?;
+            let budget = refusal.budget()?.to_owned();
             return Some(Box::new(EndDetails { budget: Some(budget), ..EndDetails::default() }));
         }
         let usage = self.used.as_ref().unwrap_or(&lease.load);
@@ -160,6 +162,7 @@ impl State {
             share,
             is_fast: false,
             bill: None,
+            terms: acquire.terms,
         };
         self.insert_lease(seq, lease);
         Ok(seq)
@@ -248,7 +251,14 @@ impl State {
         meta.fencing_token += 1;
         let (fencing_token, log_index) = (meta.fencing_token, entry.index);
         self.hold(entry, seq, GrantStamp { fencing_token, log_index, path: GrantPath::Committed })?;
-        quote.map_or(Ok(()), |quote| self.charge_budgets(entry, seq, *quote))
+        quote.map_or(Ok(()), |quote| self.charge_budgets(entry, seq, *quote))?;
+        if self.records.lease(seq)?.terms.is_some() {
+            let lease = self.records.edit_lease(seq)?;
+            if lease.terms.take().is_some_and(|terms| terms.paid.is_some()) {
+                lease.bill.iter_mut().for_each(|bill| bill.is_paid = true);
+            }
+        }
+        Ok(())
     }
 
     /// Makes a new or waiting lease held, and charges it.
@@ -421,9 +431,10 @@ impl State {
         let is_counted = resource.spec.keeps_usage(level) && ending.is_used() && !ending.is_waived;
         let (details, corrections) = (ending.details(lease), ending.corrections.boxed());
         if state == LeaseState::Expired {
+            lease.bill.iter_mut().for_each(|bill| bill.end_earmarks(&mut self.indexes.bills));
             await_report(lease, changes.edit(id.key(), &mut resource.record), entry.now, level);
         } else if let Some(bill) = &mut lease.bill {
-            bill.close(&mut self.indexes.charged);
+            bill.close(&mut self.indexes.bills);
         }
         lease.finish(Ended {
             state,
@@ -448,7 +459,7 @@ impl State {
             details,
         };
         entry.emit_in(resource, lease.named_lane(), ended);
-        if is_counted { self.count_lease(seq, ending.used, ending.is_measured) } else { Ok(()) }
+        if is_counted { self.count_lease(seq, ending.used, &ending.measure) } else { Ok(()) }
     }
 
     /// Evicts an ended lease, which frees its request id. The caller updates the eviction order.
@@ -465,7 +476,7 @@ impl State {
     /// usage rows like a lease that has expired.
     pub(crate) fn drop_held(&mut self, seq: LeaseSeq) -> Result<(), InvariantViolation> {
         if self.level().counts_dropped_leases() {
-            self.count_lease(seq, self.records.lease(seq)?.reported(), false)?;
+            self.count_lease(seq, self.records.lease(seq)?.reported(), &Measure::default())?;
         }
         self.leave_lane(self.records.lease(seq)?.resource, seq);
         let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
@@ -486,7 +497,7 @@ impl State {
             let request_hash = self.indexes.requests.hash(lease.request.as_str());
             self.indexes.requests.remove(request_hash, Retained::Lease(seq).number());
             if let Some(bill) = &mut self.records.changes.remove(seq.key(), lease).bill {
-                bill.close(&mut self.indexes.charged);
+                bill.close(&mut self.indexes.bills);
             }
         }
     }
@@ -501,7 +512,7 @@ impl LeaseRecord {
         if self.share.is_some() {
             self.edit_share(|share| *share = Share { lane: share.lane.take(), ..Share::default() });
         }
-        (self.stage, self.client) = (LeaseStage::Ended(end), Client::default());
+        (self.stage, self.client, self.terms) = (LeaseStage::Ended(end), Client::default(), None);
     }
 }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::model::api_key::{ApiKey, KeyId, SecretDigest};
+use crate::model::billing::{BillDetails, BillTerms, validate_map};
 use crate::model::block::{Adopt, SyncBlocks};
 use crate::model::calendar::BeginPeriod;
 use crate::model::condition::{BudgetScope, Condition};
@@ -14,11 +15,12 @@ use crate::model::copies::{BudgetView, ChargeBudgets, SyncBudgets, validate_view
 use crate::model::daily::{DeleteUsage, RegionRemoval};
 use crate::model::edit::Edit;
 use crate::model::feedback::Feedback;
+use crate::model::hash::hash_of;
 use crate::model::lease_id::LeaseId;
 use crate::model::level::{
     LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_COUNTED_WINDOW, LEVEL_DELETE_USAGE,
     LEVEL_EDITS, LEVEL_ENDINGS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST,
-    LEVEL_KEYS, LEVEL_REMOVALS, LEVEL_RESTORES, LEVEL_SHARING,
+    LEVEL_KEYS, LEVEL_REMOVALS, LEVEL_RESTORES, LEVEL_SHARING, Level,
 };
 use crate::model::load::Load;
 use crate::model::name::{
@@ -213,8 +215,10 @@ impl Command {
             Self::Claim(claim) => level_of_names(claim.pattern.iter().map(NamePattern::as_str)),
             Self::SyncBlocks(sync) => {
                 let opens = level_of_names(sync.opens.iter().map(|open| open.resource.as_str()));
-                let settles = sync.settles.iter().map(|settle| settle.acquire.level_of_names());
-                settles.fold(opens, u32::max)
+                let settles = sync.settles.iter().map(|settle| &settle.acquire);
+                settles
+                    .map(|it| it.level_of_names().max(it.extension_level()))
+                    .fold(opens, u32::max)
             }
             Self::ChangeKey(ChangeKey { change: KeyChange::Create { key, .. }, .. }) => {
                 let patterns = key.scopes.iter().flat_map(|scope| &scope.resources);
@@ -297,14 +301,6 @@ fn validate_report(used: Option<&Load>, feedback: &Feedback) -> Result<(), OutOf
     feedback.validate()
 }
 
-fn validate_billed(billed: &Load) -> Result<(), OutOfBounds> {
-    if billed.dimensions().next().is_none() {
-        let max = caps::DIMENSIONS_PER_LOAD_MAX;
-        return Err(OutOfBounds(format!("billed must be a map of 1 to {max} dimensions")));
-    }
-    billed.validate().map_err(|bad| OutOfBounds(format!("billed: {bad}")))
-}
-
 /// Creates or replaces a resource or a template.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutResource {
@@ -377,16 +373,26 @@ pub struct Acquire {
     pub lane: Option<LaneName>,
     /// The further resources of a pool, in order of preference.
     pub alternatives: Vec<ResourceName>,
+    /// Further terms for its budgets.
+    pub terms: Option<Box<BillTerms>>,
 }
 stored!(Acquire: [request, resource] load [priority, wait_ms, ttl_ms, metadata] {
     1: lane since LEVEL_SHARING,
     2: alternatives since LEVEL_SHARING,
+    3: terms since LEVEL_EDITS,
 });
 
 impl Acquire {
-    /// Omits the default lane, so that naming it makes no other request.
-    pub(crate) fn omit_default_lane(&mut self) {
-        self.lane.take_if(|lane| lane.is_default());
+    /// Omits the default lane, so that naming it makes no other request, and returns the hash that
+    /// identifies the request.
+    pub(crate) fn normalize(&mut self, level: Level) -> u64 {
+        let mut terms = self.terms.take();
+        if self.lane.take_if(|lane| lane.is_default()).is_some() && level.tells_lanes_apart() {
+            terms.get_or_insert_default().names_default_lane = true;
+        }
+        let body = hash_of(self);
+        self.terms = terms;
+        body
     }
 
     /// The resource and its alternatives.
@@ -411,6 +417,7 @@ impl Acquire {
             }
         }
         self.load.validate().map_err(|bad| OutOfBounds(bad.to_string()))?;
+        self.terms.as_deref().map_or(Ok(()), BillTerms::validate)?;
         self.priority.check()?;
         self.wait_ms.check()?;
         self.ttl_ms.map_or(Ok(()), TtlMs::check)?;
@@ -436,6 +443,8 @@ pub struct Release {
     pub counted_window_ms: Option<u64>,
     /// The holder's knowledge of the usage.
     pub basis: Basis,
+    /// Further details of the bill.
+    pub details: Option<Box<BillDetails>>,
 }
 stored!(Release: [lease] used [] {
     1: feedback since LEVEL_FEEDBACK,
@@ -443,6 +452,7 @@ stored!(Release: [lease] used [] {
     3: counted since LEVEL_BUDGETS,
     4: counted_window_ms since LEVEL_COUNTED_WINDOW,
     5: basis since LEVEL_ENDINGS,
+    6: details since LEVEL_EDITS,
 });
 
 /// The basis of the usage in a release.
@@ -481,7 +491,12 @@ impl Release {
             counted: None,
             counted_window_ms: None,
             basis: Basis::Unstated,
+            details: None,
         }
+    }
+
+    pub(crate) fn details(&self) -> &BillDetails {
+        self.details.as_deref().unwrap_or(BillDetails::NONE)
     }
 
     /// Checks the bounds of the report, and that an unused lease has none.
@@ -495,6 +510,7 @@ impl Release {
                 ("used", used.is_some()),
                 ("billed", billed.is_some()),
                 ("counted", counted.is_some()),
+                ("spend", self.details().spend.is_some()),
                 ("outcome", feedback.outcome.is_some()),
                 ("observed", !feedback.observed.is_empty()),
             ];
@@ -504,7 +520,8 @@ impl Release {
         }
         let of_counted = counted.as_ref().map_or(Ok(()), Load::validate);
         of_counted.map_err(|bad| OutOfBounds(format!("counted: {bad}")))?;
-        billed.as_ref().map_or(Ok(()), validate_billed)?;
+        validate_map("billed", billed.as_ref())?;
+        self.details().validate(billed.as_ref())?;
         validate_report(used.as_ref(), feedback)
     }
 }
@@ -779,6 +796,7 @@ mod tests {
             metadata: Metadata::default(),
             lane: Some(LaneName::new(lane).unwrap()),
             alternatives: Vec::new(),
+            terms: None,
         };
         let report = || SyncBlocks::new(HolderId { node: 1, process: 1 });
 

@@ -1,10 +1,12 @@
 //! The rows of daily and monthly usage, as they are read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::level::LEVEL_EDITS;
 use crate::model::name::{LaneName, Placement, RowName};
+use crate::model::stored::stored;
 
 /// The identity of a row. Rows are listed in this order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -30,7 +32,7 @@ pub enum RowKind {
 }
 
 /// The usage of the leases that ended in one lane of one resource in one period. Sums stop at 2^53.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsageRow {
     /// The resource, lane and day.
     pub key: UsageKey,
@@ -42,13 +44,21 @@ pub struct UsageRow {
     pub dimensions: BTreeMap<String, u64>,
     /// Their spend; `None` if none had prices.
     pub spend: Option<u64>,
-    /// The leases whose usage is an estimate.
+    /// The leases whose usage or spend is at least partly an estimate.
     pub estimated: u64,
-    /// Their part of `spend`; `None` without prices, or if the row has spend from before level 6.
+    /// The part of `spend` that is an estimate; `None` without prices, or if the row has spend from before level 6.
     pub estimated_spend: Option<u64>,
     /// The period.
     pub kind: RowKind,
+    /// The units that were reported for the bill and not guessed, by the key of their price.
+    pub billed: BTreeMap<String, u64>,
+    /// The dimensions that were billed although their own price was missing.
+    pub unpriced: BTreeSet<String>,
 }
+stored!(UsageRow: [key] leases [used, dimensions, spend, estimated, estimated_spend, kind] {
+    1: billed since LEVEL_EDITS,
+    2: unpriced since LEVEL_EDITS,
+});
 
 /// A filter for rows of usage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::budget_entry::BudgetEntry;
 use crate::model::condition::{BudgetScope, Condition};
 use crate::model::definition::{Definition, Export, Paths};
 use crate::model::level::LEVEL_EDITS;
-use crate::model::name::{BudgetEntry, LaneKey, LimitName, NamePattern, RequestId, ResourceName};
+use crate::model::name::{LaneKey, LimitName, NamePattern, RequestId, ResourceName};
 use crate::model::patch::{Patch, ResourcePatch};
 use crate::model::spec::Cost;
 use crate::model::stored::stored;
@@ -147,6 +148,32 @@ impl Change {
             }
             Self::Delete { .. } => Vec::new(),
         }
+    }
+
+    /// Gives its budgets the meaning that they have at level 9: see [`BudgetEntry::at_level_9`].
+    pub fn lower_budgets(&mut self) {
+        let lists: Vec<_> = match self {
+            Self::Put {
+                definition: Definition { budgets, shadow_budgets, .. }, omitted, ..
+            } => {
+                let mut lists = vec![&mut budgets.entries, &mut shadow_budgets.entries];
+                if let Omitted::Read(export) = omitted {
+                    lists.extend([&mut export.spec.budgets, &mut export.spec.shadow_budgets]);
+                }
+                lists
+            }
+            Self::Patch { patch, added, .. } => {
+                let mut lists = vec![&mut added.budgets, &mut added.shadow_budgets];
+                for list in [&mut patch.budgets, &mut patch.shadow_budgets] {
+                    if let Patch::Set(entries) = list {
+                        lists.push(entries);
+                    }
+                }
+                lists
+            }
+            Self::Delete { .. } => Vec::new(),
+        };
+        lists.into_iter().flatten().for_each(|entry| *entry = entry.at_level_9());
     }
 
     /// The limits that the change removes by name.

@@ -1,10 +1,11 @@
 //! The events that applying an entry produces.
 
 use crate::model::block::{BlockEvent, GrantPath};
+use crate::model::budget_entry::BudgetEntry;
 use crate::model::feedback::{PaceCause, PauseView, WorkOutcome};
 use crate::model::lease_id::LeaseId;
 use crate::model::load::Load;
-use crate::model::name::{BudgetEntry, LaneName, LimitName, NamePattern, ResourceName};
+use crate::model::name::{LaneName, LimitName, NamePattern, ResourceName};
 use crate::model::outcome::{BudgetFault, LeaseState, Refusal};
 use crate::model::spec::Cost;
 
@@ -315,7 +316,7 @@ pub enum Rejection {
     BudgetNotFound,
     /// A budget is not eligible.
     InvalidBudget,
-    /// The load has no price, or the request gives a budget no valid name.
+    /// The load or the work has no price, or the request gives a budget no valid name.
     BadRequest,
 }
 
@@ -342,7 +343,11 @@ impl Rejection {
                 BudgetFault::DimensionNeeded { .. } => Self::DimensionNeeded,
                 BudgetFault::NotFound => Self::BudgetNotFound,
                 BudgetFault::Ineligible(_) => Self::InvalidBudget,
-                BudgetFault::BadName => Self::BadRequest,
+                BudgetFault::BadName | BudgetFault::Missing { .. } | BudgetFault::NoPrice(_) => {
+                    Self::BadRequest
+                }
+                // Its client retries at once, so the request is only delayed.
+                BudgetFault::Earmarked(_) => return None,
             },
             Refusal::ResourceNotFound
             | Refusal::InvalidResource(_)

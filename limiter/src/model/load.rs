@@ -122,6 +122,27 @@ impl Load {
         load
     }
 
+    /// Raises each dimension of a map to its units in `most`. A number stays as it is.
+    pub(crate) fn raised_to(&self, most: &Self) -> Self {
+        let mut load = self.clone();
+        let Self::Map(map) = &mut load else { return load };
+        let is_known = |name: &str| map.contains_key(name);
+        let most = most.aliased(is_known).shortened(is_known);
+        for (name, units) in most.dimensions() {
+            let own = Arc::make_mut(map).entry(name.clone()).or_default();
+            *own = units.max(*own);
+        }
+        load
+    }
+
+    /// Subtracts the dimensions of `part` from those of a map.
+    pub(crate) fn less(&self, part: &Self) -> Self {
+        let rest = self.dimensions().map(|(name, units)| {
+            (name.clone(), units.saturating_sub(part.dimension(name.as_str()).unwrap_or(0)))
+        });
+        Self::Map(Arc::new(rest.collect()))
+    }
+
     /// The entries of a map; none for a scalar.
     pub fn dimensions(&self) -> impl Iterator<Item = (&LimitName, u64)> {
         let map = match self {

@@ -1,8 +1,10 @@
 //! Commands, outcomes, events and the values in them. This module makes no decisions.
 
 pub(crate) mod api_key;
+pub(crate) mod billing;
 pub(crate) mod block;
 pub(crate) mod budget;
+pub(crate) mod budget_entry;
 pub(crate) mod calendar;
 pub(crate) mod command;
 pub(crate) mod condition;

@@ -139,10 +139,6 @@ name! {
 }
 
 name! {
-    /// An entry of `budgets`: a resource name, or a prefix followed by `{lane}` or `{metadata.KEY}`.
-    BudgetEntry, check_budget_entry, read: check_budget_entry
-}
-name! {
     /// The subject of a price: a dimension other than `spend`, `one` or `load`.
     PriceKey, check_price_key, read: check_price_key
 }
@@ -261,7 +257,7 @@ fn is_resource_name_char(c: char) -> bool {
 }
 
 /// Returns true if `name` is what [`ResourceName::encode`] makes of some text.
-fn is_encoded(name: &str) -> bool {
+pub(super) fn is_encoded(name: &str) -> bool {
     name.chars().all(is_resource_name_char)
         || decode(name).is_some_and(|text| ResourceName::encode(&text) == name)
 }
@@ -298,23 +294,6 @@ fn check_lane_name(text: &str) -> Result<(), BadName> {
 
 fn check_lane_key(text: &str) -> Result<(), BadName> {
     if text == "*" { Ok(()) } else { check_lane_name(text.strip_suffix('*').unwrap_or(text)) }
-}
-
-fn check_budget_entry(text: &str) -> Result<(), BadName> {
-    const WHY: &str = "must be a resource name, or the start of one followed by one {lane} or \
-        {metadata.KEY}, such as tenant:{lane}";
-    let is_key = |key: &str| {
-        !key.is_empty() && !key.chars().any(|c| c.is_control() || matches!(c, '{' | '}'))
-    };
-    let is_valid = match text.strip_suffix('}').and_then(|text| text.split_once('{')) {
-        None => check_resource_name(text).is_ok(),
-        Some((prefix, field)) => {
-            (1..caps::RESOURCE_NAME_LEN_MAX).contains(&prefix.len())
-                && is_encoded(prefix)
-                && (field == "lane" || field.strip_prefix("metadata.").is_some_and(is_key))
-        }
-    };
-    check("a budget", WHY, is_valid && text.len() <= caps::BUDGET_ENTRY_LEN_MAX)
 }
 
 fn check_price_key(text: &str) -> Result<(), BadName> {
@@ -481,7 +460,7 @@ fn check_request_id(text: &str) -> Result<(), BadName> {
     )
 }
 
-fn check(what: &'static str, why: &'static str, ok: bool) -> Result<(), BadName> {
+pub(super) fn check(what: &'static str, why: &'static str, ok: bool) -> Result<(), BadName> {
     if ok { Ok(()) } else { Err(BadName { what, why: why.into() }) }
 }
 

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::model::api_key::ApiKey;
-use crate::model::budget::{Ineligible, Unpriced};
+use crate::model::budget::Ineligible;
+use crate::model::budget_entry::BudgetEntry;
 use crate::model::condition::Condition;
 use crate::model::daily::DeletedUsage;
 use crate::model::definition::Definition;
@@ -18,8 +19,9 @@ use crate::model::level::{
     LEVEL_BUDGETS, LEVEL_EDITS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING,
 };
 use crate::model::load::{Load, Uncounted};
-use crate::model::name::{BudgetEntry, LaneName, LimitName, NamePattern, Placement, ResourceName};
+use crate::model::name::{LaneName, LimitName, NamePattern, Placement, PriceKey, ResourceName};
 use crate::model::numbers::{Metadata, OutOfBounds};
+use crate::model::price::Unpriced;
 use crate::model::spec::{Cost, InvalidResource, ResourceSpec};
 use crate::model::stored::{Anchor, stored, unit_variant};
 use crate::model::time::LogTime;
@@ -276,13 +278,30 @@ pub struct BudgetRefusal {
 #[expect(missing_docs, reason = "most variants are those of Refusal")]
 pub enum BudgetFault {
     LimitExceeded(Blocked),
-    Paused { retry_after_ms: u64 },
+    Paused {
+        retry_after_ms: u64,
+    },
     TooManyInstances,
-    LoadExceedsCapacity { limit: LimitName, cost: u64, capacity: u64 },
-    DimensionNeeded { limit: LimitName, dimension: LimitName },
+    LoadExceedsCapacity {
+        limit: LimitName,
+        cost: u64,
+        capacity: u64,
+    },
+    DimensionNeeded {
+        limit: LimitName,
+        dimension: LimitName,
+    },
     NotFound,
     Ineligible(Ineligible),
     BadName,
+    /// The request lacks `lane` or `metadata.KEY`, and the budget's name has no fallback for it.
+    Missing {
+        field: String,
+    },
+    /// No price covers the work. It has the price to add, if one would.
+    NoPrice(Option<PriceKey>),
+    /// The request fits, but other leases have earmarked what is left of these limits.
+    Earmarked(Vec<LimitName>),
 }
 
 impl BudgetFault {
@@ -304,6 +323,21 @@ impl BudgetFault {
                 "budgets",
                 format!("cannot include this resource: {why}"),
             )),
+            Self::Missing { field } => Refusal::Malformed(format!(
+                "the request has no {field}, so it is unknown whom to charge. Give the request one, \
+                 or give the budget's name a fallback, as in {{{field}=default}}"
+            )),
+            Self::NoPrice(Some(price)) => Refusal::Malformed(format!(
+                "no price covers this request: set prices.{price} on the resource, to 0 if it is free"
+            )),
+            Self::NoPrice(None) => {
+                Refusal::Malformed("the cost of this request has no bound".into())
+            }
+            Self::Earmarked(limits) => Refusal::LimitExceeded(Blocked {
+                violated: limits.into_iter().map(Some).collect(),
+                retry_after_ms: caps::EARMARK_RETRY_MS,
+                ..Blocked::default()
+            }),
             Self::BadName => Refusal::Malformed(format!(
                 "the lane or metadata value must not be empty, and must give a resource name of at \
                  most {} characters",
@@ -635,10 +669,13 @@ pub struct Released {
     pub spend: Option<u64>,
     /// The reason why the report left the spend unchanged, if it did.
     pub unpriced: Option<Unpriced>,
+    /// The part of `spend` that is an estimate, from level 10.
+    pub estimated_spend: u64,
 }
 stored!(Released: [id] state [refunded, debited] {
     1: spend since LEVEL_BUDGETS,
     2: unpriced since LEVEL_BUDGETS,
+    3: estimated_spend since LEVEL_EDITS,
 });
 
 /// The usage of one limit.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::de::{Error, SeqAccess};
 use serde::{Deserialize, Serialize};
 
+use crate::model::budget_entry::BudgetEntry;
 use crate::model::calendar::CalendarPeriod;
 use crate::model::feedback::FeedbackSpec;
 use crate::model::lane::{LaneAmounts, LaneSpec};
@@ -12,7 +13,7 @@ use crate::model::level::{
     LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE,
     LEVEL_SHARING,
 };
-use crate::model::name::{BudgetEntry, LaneKey, LimitName, PriceKey, ZoneName};
+use crate::model::name::{LaneKey, LimitName, PriceKey, ZoneName};
 use crate::model::spec::{
     Algorithm, Cost, Grants, InvalidResource, Kind, LeaseSpec, LimitDraft, QueueSpec, ResourceSpec,
     TrueUp,
@@ -214,7 +215,9 @@ impl ResourcePatch {
             Patch::Set(lanes) => lanes.keys().map(LaneKey::level).max(),
             Patch::Keep | Patch::Reset => None,
         };
-        limits.chain(others).chain(lanes).fold(self.extension_level(), u32::max)
+        let lists = [&self.budgets, &self.shadow_budgets].into_iter().filter_map(Patch::value);
+        let budgets = lists.flatten().map(BudgetEntry::level);
+        limits.chain(others).chain(lanes).chain(budgets).fold(self.extension_level(), u32::max)
     }
 }
 

@@ -9,6 +9,7 @@ use serde::de::SeqAccess;
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
+use crate::model::budget_entry::BudgetEntry;
 use crate::model::calendar::{Calendar, CalendarPeriod};
 use crate::model::feedback::FeedbackSpec;
 use crate::model::lane::{self, LaneSpec};
@@ -16,7 +17,7 @@ use crate::model::level::{
     LEVEL_BUDGETS, LEVEL_CALLERS, LEVEL_COPIES, LEVEL_EDITS, LEVEL_FAST, LEVEL_FEEDBACK,
     LEVEL_SHARING, Level,
 };
-use crate::model::name::{BudgetEntry, LaneKey, LaneName, LimitName, NamePattern, ZoneName};
+use crate::model::name::{LaneKey, LaneName, LimitName, NamePattern, ZoneName};
 use crate::model::numbers::Bounds;
 use crate::model::price::{Prices, SPEND};
 use crate::model::stored::{Anchor, Extensible, stored, unit_variant};
@@ -633,7 +634,12 @@ impl ResourceSpec {
         let limits = self.limits.values().map(Extensible::extension_level);
         let own = self.extension_level().max(self.feedback.extension_level());
         let lanes = self.lanes.keys().map(LaneKey::level);
-        limits.chain(lanes).chain(claims.then_some(LEVEL_CALLERS)).fold(own, u32::max)
+        let budgets = self.budget_entries().map(|(entry, _)| entry.level());
+        limits
+            .chain(lanes)
+            .chain(budgets)
+            .chain(claims.then_some(LEVEL_CALLERS))
+            .fold(own, u32::max)
     }
 
     /// The dimensions that the limits count.

@@ -9,23 +9,26 @@
 //! costs a grant only its counters. `lease/budgets.rs` checks and charges them, and
 //! `lease/billing.rs` corrects them.
 //!
+//! If that request may generate 4,000 tokens, it also *earmarks* the 35,000 that they would cost beyond
+//! its charge. An earmark is no usage: it only holds back other requests that have one.
+//!
 //! # Invariants
 //!
 //! - A grant charges its resource and all enforced budgets, or nothing.
 //! - A bill refers to budgets by id, so one that is deleted and created again gets no correction.
+//! - Only a held lease has earmarks.
 //! - An instance is not evicted while a bill refers to it.
 
 use serde::{Deserialize, Serialize};
 
 use crate::collections::sums::Sums;
 use crate::limit::Charge;
-use crate::model::budget::Unpriced;
 use crate::model::ids::ResourceId;
-use crate::model::level::LEVEL_ENDINGS;
+use crate::model::level::{LEVEL_EDITS, LEVEL_ENDINGS};
 use crate::model::load::Load;
 use crate::model::name::{LaneName, LimitName, ResourceName};
 use crate::model::outcome::BillView;
-use crate::model::price::Prices;
+use crate::model::price::{Prices, Unpriced};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::daily::row::Posting;
@@ -48,10 +51,34 @@ pub(crate) struct Bill {
     pub is_throttled: bool,
     pub adoption: Option<Box<Adoption>>,
     pub expiry: Option<Box<Expiry>>,
+    pub earmarks: Vec<Earmark>,
+    /// The part of `spend` that the release has left unknown.
+    pub estimated_spend: u64,
+    /// True if another lease pays for the request, so that `spend` counts only in this one's budgets.
+    pub is_paid: bool,
 }
 stored!(Bill: [prices, budgets, over_budget] spend [floor, unpriced, is_throttled, adoption] {
-    1: expiry since LEVEL_ENDINGS
+    1: expiry since LEVEL_ENDINGS,
+    2: earmarks since LEVEL_EDITS,
+    3: estimated_spend since LEVEL_EDITS,
+    4: is_paid since LEVEL_EDITS,
 });
+
+/// What a lease may still cost one budget, beyond its charges.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Earmark {
+    pub budget: ResourceId,
+    /// The nonzero units, by the id of their counter.
+    pub units: Box<[(u32, u64)]>,
+}
+
+/// The sums over all bills, by budget.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct BillIndex {
+    /// The charges that leases can still correct.
+    pub charged: Sums<ResourceId>,
+    pub earmarked: Sums<ResourceId>,
+}
 
 /// The data that a late report needs to amend the bill of an expired lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,20 +140,35 @@ impl BudgetCharges {
 }
 
 impl Bill {
-    /// Adds its charges to the index of charged budgets.
-    pub fn list(&self, charged: &mut Sums<ResourceId>) {
-        self.budgets.iter().for_each(|budget| charged.add(budget.id, budget.units()));
+    /// Adds its charges and earmarks to the index.
+    pub fn list(&self, index: &mut BillIndex) {
+        self.budgets.iter().for_each(|budget| index.charged.add(budget.id, budget.units()));
+        self.earmarks
+            .iter()
+            .for_each(|it| index.earmarked.add(it.budget, it.units.iter().copied()));
     }
 
-    /// Drops what only a further report would need, and takes the charges out of that index.
-    pub fn close(&mut self, charged: &mut Sums<ResourceId>) {
-        self.budgets.iter().for_each(|budget| charged.remove(&budget.id, budget.units()));
+    pub fn end_earmarks(&mut self, index: &mut BillIndex) {
+        for Earmark { budget, units } in std::mem::take(&mut self.earmarks) {
+            index.earmarked.remove(&budget, units.into_iter());
+        }
+    }
+
+    /// Drops what only a further report would need, and takes it out of the index.
+    pub fn close(&mut self, index: &mut BillIndex) {
+        self.end_earmarks(index);
+        self.budgets.iter().for_each(|budget| index.charged.remove(&budget.id, budget.units()));
         (self.prices, self.budgets, self.over_budget) = Default::default();
+    }
+
+    /// The spend that is invoiced for this lease.
+    pub fn own_spend(&self) -> Option<u64> {
+        self.spend.map(|spend| if self.is_paid { 0 } else { spend })
     }
 
     pub fn view(&self) -> BillView {
         BillView {
-            spend: self.spend,
+            spend: self.own_spend(),
             budgets: self.budgets.iter().map(|it| (it.name.clone(), it.charged())).collect(),
             over_budget: self.over_budget.clone(),
             unpriced: self.unpriced.clone(),

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use crate::caps;
-use crate::collections::sums::Sums;
 use crate::limit::Usage;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::outcome::LeaseState;
 use crate::model::spec::{Cost, Rule};
 use crate::model::time::LogTime;
 use crate::state::State;
+use crate::state::bill::BillIndex;
 use crate::state::lease::{Client, LeaseRecord, LeaseStage, Presence};
 use crate::state::resource::Resource;
 
@@ -295,7 +295,7 @@ impl State {
 
     /// Only leases that can still report have charges to budgets, and those are indexed.
     fn check_bills(&self) -> Result<(), Broken> {
-        let mut charged = Sums::default();
+        let mut bills = BillIndex::default();
         for (seq, lease) in self.records.leases.iter() {
             let Some(bill) = &lease.bill else { continue };
             let is_expired =
@@ -303,11 +303,12 @@ impl State {
             ensure(lease.is_held() || is_expired || bill.budgets.is_empty(), || {
                 format!("lease {seq} cannot report, but has charges to budgets")
             })?;
-            bill.list(&mut charged);
+            ensure(lease.is_held() || bill.earmarks.is_empty(), || {
+                format!("lease {seq} is not held, but has earmarks")
+            })?;
+            bill.list(&mut bills);
         }
-        ensure(charged == self.indexes.charged, || {
-            "the index of charged budgets is wrong".to_owned()
-        })
+        ensure(bills == self.indexes.bills, || "the index of charged budgets is wrong".to_owned())
     }
 
     /// The retained bytes add up, and only live leases have a client.

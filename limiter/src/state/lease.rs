@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use crate::caps;
 use crate::limit::Charge;
 use crate::limit::gate::Origin;
+use crate::model::billing::BillTerms;
 use crate::model::command::NO_CALL;
 use crate::model::event::Corrections;
 use crate::model::ids::{LeaseSeq, ResourceId};
@@ -22,6 +23,7 @@ use crate::model::spec::ResourceSpec;
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::admission::Request;
+use crate::state::admission::budget::Payer;
 use crate::state::bill::{Bill, Expiry};
 use crate::state::lanes::standing::{Measure, UsageRatio};
 use crate::state::stored::lease::{StoredEnd, StoredLease};
@@ -52,6 +54,8 @@ pub struct LeaseRecord {
     pub(crate) is_fast: bool,
     /// `None` unless the lease has to do with budgets, prices or daily usage.
     pub(crate) bill: Option<Box<Bill>>,
+    /// Those of the acquire, while the lease waits.
+    pub(crate) terms: Option<Box<BillTerms>>,
 }
 
 /// The lane and the pool of a lease.
@@ -199,6 +203,11 @@ impl LeaseRecord {
         self.named_lane().unwrap_or(&DEFAULT_LANE)
     }
 
+    /// The parts of a waiting lease that select its budgets.
+    pub(crate) fn payer(&self) -> Payer<'_> {
+        Payer::new(self.named_lane(), &self.metadata, self.terms.as_deref())
+    }
+
     pub(crate) fn pool(&self) -> Option<&Pool> {
         self.share.as_ref()?.pool.as_deref()
     }
@@ -270,7 +279,7 @@ impl LeaseRecord {
     }
 
     pub(crate) fn spend(&self) -> Option<u64> {
-        self.bill.as_ref()?.spend
+        self.bill.as_ref()?.own_spend()
     }
 
     pub(crate) fn expiry(&self) -> Option<&Expiry> {

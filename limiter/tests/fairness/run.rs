@@ -210,6 +210,7 @@ impl Run<'_> {
             metadata: Metadata::default(),
             lane: LaneName::new(&tenant.name).ok(),
             alternatives: names.collect(),
+            terms: None,
         })
     }
 
@@ -242,6 +243,7 @@ impl Run<'_> {
             billed: None,
             counted: None,
             counted_window_ms: None,
+            details: None,
             basis: ratequeue_limiter::Basis::Unstated,
             lease,
             used: Some(self.load(usage)),

@@ -38,6 +38,7 @@ fn acquire(key: impl std::fmt::Display) -> Acquire {
         metadata: Metadata::default(),
         lane: None,
         alternatives: Vec::new(),
+        terms: None,
     }
 }
 

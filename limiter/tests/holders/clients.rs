@@ -48,6 +48,7 @@ impl World {
             metadata: Metadata::default(),
             lane: None,
             alternatives: Vec::new(),
+            terms: None,
         }
     }
 

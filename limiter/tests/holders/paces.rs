@@ -37,6 +37,7 @@ impl World {
             billed: None,
             counted: None,
             counted_window_ms: None,
+            details: None,
             basis: ratequeue_limiter::Basis::Unstated,
             lease: view.id,
             used: None,

@@ -115,6 +115,7 @@ impl Node {
             metadata: Metadata::default(),
             lane: None,
             alternatives: Vec::new(),
+            terms: None,
         };
         let request = FastRequest { acquire: &acquire, owner: None, call: 1, is_keyed: true };
         let is_fast =

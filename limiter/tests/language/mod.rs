@@ -438,6 +438,7 @@ pub fn acquire(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Acquire> 
         metadata: Metadata::default(),
         lane: sharing::lane(args)?,
         alternatives: sharing::alternatives(args)?,
+        terms: None,
     };
 
     let mut metadata = BTreeMap::new();

@@ -95,6 +95,7 @@ impl Group {
             metadata: Metadata::default(),
             lane: None,
             alternatives: Vec::new(),
+            terms: None,
         }
     }
 

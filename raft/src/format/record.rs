@@ -167,6 +167,7 @@ mod tests {
                 metadata: Default::default(),
                 lane: LaneName::new(&format!("lane{}", nth % 8)).ok(),
                 alternatives: Vec::new(),
+                terms: None,
             })
         });
         // At this log time, the number of a window's segment has its longest encoding.

@@ -59,6 +59,7 @@ fn one_waits() -> (Arc<Replica>, LeaseId) {
             metadata: Metadata::default(),
             lane: None,
             alternatives: Vec::new(),
+            terms: None,
         })
     };
 

@@ -84,6 +84,7 @@ pub fn acquire_for(resource: &str, id: &str, wait_ms: u64, ttl_ms: u64) -> Comma
         metadata: Metadata::default(),
         lane: None,
         alternatives: Vec::new(),
+        terms: None,
     })
 }
 

@@ -30,8 +30,7 @@ impl Definitions {
             for (entry, is_shadow) in entries {
                 // Thousands of resources may share an entry that leads to thousands of overrides.
                 let wants_all = is_wanted(&owner.key);
-                let alike =
-                    (entry.as_str(), &owner.placement, owner.spec.prices.is_empty(), wants_all);
+                let alike = (entry, &owner.placement, owner.spec.prices.is_empty(), wants_all);
                 let (is_missing, unusable) = &*found.entry(alike).or_insert_with(|| {
                     let mut all = self.candidates(entry);
                     let is_missing = wants_all && all.is_empty();
@@ -40,9 +39,10 @@ impl Definitions {
                     });
                     (is_missing, all)
                 });
-                let name = entry.prefix().unwrap_or(entry.as_str());
+                let text = entry.to_string();
+                let name = entry.prefix().unwrap_or(&text);
                 if *is_missing && !visible.contains_key(name) {
-                    visible.insert(name, may_read(client, name).await?);
+                    visible.insert(name.to_owned(), may_read(client, name).await?);
                 }
                 let missing = (*is_missing && visible.get(name) == Some(&true))
                     .then(|| "has no resource or template".to_owned());

@@ -176,7 +176,8 @@ impl Definitions {
     /// Returns the definitions that a budget entry can lead to.
     pub fn candidates(&self, entry: &BudgetEntry) -> Vec<&Defined> {
         let Some(prefix) = entry.prefix() else {
-            return self.get(entry.as_str()).or(self.above(entry.as_str())).into_iter().collect();
+            let name = entry.to_string();
+            return self.get(&name).or(self.above(&name)).into_iter().collect();
         };
         let under = self.0.range(prefix.to_owned()..).map(|(_, defined)| defined);
         let under = under.take_while(|it| it.key.starts_with(prefix));

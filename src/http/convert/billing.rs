@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use ratequeue_api::Lease;
+use ratequeue_api::lease::Load as WireLoad;
+use ratequeue_api::{AcquireRequest, Lease, ReleaseRequest, ResourceView};
 use ratequeue_limiter::caps::{BUDGETS_MAX, PRICES_MAX};
-use ratequeue_limiter::{BillView, BudgetEntry, PriceKey};
+use ratequeue_limiter::{
+    BadName, BillDetails, BillTerms, BillView, BudgetEntry, LEVEL_EDITS, Load, PriceKey,
+    ResourceName, ResourceSpec,
+};
 
 use crate::http::problem::Failure;
 
@@ -49,4 +53,48 @@ pub fn add_bill(lease: &mut Lease, bill: &BillView) {
     lease.budgets = budgets.collect();
     lease.over_budget.clone_from(&bill.over_budget);
     lease.spend = bill.spend;
+}
+
+/// Takes the terms for budgets out of an acquire.
+pub fn terms(body: &mut AcquireRequest) -> Result<Option<Box<BillTerms>>, Failure> {
+    let terms = BillTerms {
+        names_default_lane: body.lane.as_deref() == Some("default"),
+        earmark: units(body.earmark.take())?,
+        priced_by: names("priced_by", body.priced_by.take(), PriceKey::new)?,
+        paid: names("paid", body.paid.take(), ResourceName::new)?,
+    };
+    Ok(terms.boxed())
+}
+
+/// Takes the details of the bill out of a release.
+pub fn details(body: &mut ReleaseRequest) -> Result<Option<Box<BillDetails>>, Failure> {
+    let details = BillDetails {
+        estimated_part: units(body.estimated_part.take())?,
+        spend: body.spend,
+        estimated_spend: body.estimated_spend,
+        paid: names("paid", body.paid.take(), ResourceName::new)?,
+    };
+    Ok(details.boxed())
+}
+
+pub fn units(dimensions: Option<BTreeMap<String, u64>>) -> Result<Option<Load>, Failure> {
+    dimensions.map(|map| super::load(WireLoad::Map(map))).transpose()
+}
+
+fn names<T>(
+    field: &str,
+    texts: Option<Vec<String>>,
+    parse: fn(&str) -> Result<T, BadName>,
+) -> Result<Option<Vec<T>>, Failure> {
+    let names = texts.map(|texts| texts.iter().map(|text| parse(text)).collect());
+    names.transpose().map_err(|why| Failure::bad_request(format!("{field}: {why}.")))
+}
+
+/// Sets the budgets of a response. Below level 10 every placeholder has the fallback `default`, which
+/// the nodes of the previous release cannot parse, so it is left out.
+pub fn add_budgets(resource: &mut ResourceView, spec: &ResourceSpec, level: u32) {
+    let spell =
+        if level < LEVEL_EDITS { BudgetEntry::without_fallbacks } else { BudgetEntry::to_string };
+    resource.budgets = spec.budgets.iter().map(spell).collect();
+    resource.shadow_budgets = spec.shadow_budgets.iter().map(spell).collect();
 }

@@ -139,7 +139,7 @@ pub fn pool(any_of: &[String]) -> Result<Members, Failure> {
 pub fn item(
     request: RequestId,
     (resource, alternatives): Members,
-    body: AcquireRequest,
+    mut body: AcquireRequest,
     context: RequestContext,
     Delivery { answer_by, cancel, has_waited }: Delivery,
 ) -> Result<AcquireItem, Failure> {
@@ -152,6 +152,7 @@ pub fn item(
     let acquire = Acquire {
         request,
         resource,
+        terms: convert::billing::terms(&mut body)?,
         load: convert::load(body.load)?,
         priority: Priority::new(body.priority)?,
         wait_ms: WaitMs::new(body.wait_ms)?,

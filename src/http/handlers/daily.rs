@@ -132,8 +132,20 @@ fn page_response(page: UsagePage, today: Date) -> Response {
 }
 
 fn wire_row(row: UsageRow) -> DailyUsage {
-    let UsageRow { key, leases, used, dimensions, spend, estimated, estimated_spend, kind } = row;
+    let UsageRow {
+        key,
+        leases,
+        used,
+        dimensions,
+        spend,
+        estimated,
+        estimated_spend,
+        kind,
+        billed,
+        unpriced,
+    } = row;
     let mut row = DailyUsage::default();
+    (row.billed, row.unpriced) = (billed, unpriced.into_iter().collect());
     row.day = days::format(key.day);
     row.month = row.day.strip_suffix("-01").filter(|_| kind == RowKind::Month).map(str::to_owned);
     (row.resource, row.lane) = (key.resource.to_string(), key.lane.to_string());

@@ -5,7 +5,6 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use ratequeue_api::caps::{CURSOR_LEN_MAX, HOLD_MS_MAX, PAGE_ITEMS_DEFAULT, PAGE_ITEMS_MAX};
-use ratequeue_api::lease::Load;
 use ratequeue_api::{ExtendRequest, Lease, List, ReleaseRequest, Released};
 use ratequeue_limiter::{Basis, Extend, Phase, Release, TtlMs};
 use serde::Deserialize;
@@ -88,7 +87,8 @@ pub fn release_item(
     mut body: ReleaseRequest,
     context: RequestContext,
 ) -> Result<ReleaseItem, Failure> {
-    let billed = body.billed.take().map(|map| convert::load(Load::Map(map))).transpose()?;
+    let billed = convert::billing::units(body.billed.take())?;
+    let details = convert::billing::details(&mut body)?;
     let counted = body.counted.take().map(convert::load).transpose()?;
     let counted_window_ms = body.counted_window_ms;
     let basis = match (body.unused, body.estimated) {
@@ -105,8 +105,16 @@ pub fn release_item(
         (_, None) => Basis::Unstated,
     };
     let (used, feedback) = convert::report(body)?;
-    let release =
-        Release { lease: lease.id, used, feedback, billed, counted, counted_window_ms, basis };
+    let release = Release {
+        lease: lease.id,
+        used,
+        feedback,
+        billed,
+        counted,
+        counted_window_ms,
+        basis,
+        details,
+    };
     Ok(ReleaseItem { group: lease.group, release, context })
 }
 

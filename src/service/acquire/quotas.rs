@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ratequeue_limiter::{Acquire, LaneName, LimitUsage, Quotas, ResourceName};
+use ratequeue_limiter::{Acquire, LimitUsage, Metadata, Quotas, ResourceName};
 use ratequeue_raft::Group;
 
 /// The bytes that budgets may take in each of the two headers. nginx allows 4 KiB for all headers.
@@ -28,7 +28,7 @@ impl<'a> QuotaReader<'a> {
     ) -> Option<Arc<Quotas>> {
         if let Some((last, quotas)) = &self.last
             && (&last.resource, &last.lane) == (resource, &acquire.lane)
-            && (quotas.budgets.is_empty() || last.metadata == acquire.metadata)
+            && (quotas.budgets.is_empty() || payer(last) == payer(acquire))
         {
             return Some(Arc::clone(quotas));
         }
@@ -53,10 +53,13 @@ impl<'a> QuotaReader<'a> {
     }
 }
 
+/// The parts of a request that select its budgets, besides a lane that is not the default one.
+fn payer(acquire: &Acquire) -> (&Metadata, bool) {
+    (&acquire.metadata, acquire.terms.as_ref().is_some_and(|terms| terms.names_default_lane))
+}
+
 fn read(group: &Group, resource: &ResourceName, acquire: &Acquire) -> Option<Quotas> {
-    let default = LaneName::DEFAULT;
-    let lane = acquire.lane.as_ref().unwrap_or(&default);
-    group.read_now(|state, now| state.quotas(resource, lane, &acquire.metadata, now))
+    group.read_now(|state, now| state.quotas(resource, acquire, now))
 }
 
 /// Keeps the limits of budgets within [`BUDGETS_BYTES_MAX`], preferring the most exhausted ones.

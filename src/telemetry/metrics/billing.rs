@@ -15,11 +15,15 @@ pub(super) fn expose(out: &mut Exposition, name: &str, spec: &ResourceSpec, tall
         ("false", &spec.budgets, &tally.over_budget),
         ("true", &spec.shadow_budgets, &tally.over_shadow_budget),
     ] {
-        let mut counts: BTreeMap<_, _> = entries.iter().map(|entry| (entry.as_str(), 0)).collect();
-        counts.extend(over.entries.iter().map(|(entry, count)| (entry.as_str(), *count)));
-        counts.extend((over.others > 0).then_some((OTHER, over.others)));
+        // A fallback is no part of the label, so that the series continues when that changes.
+        let mut counts: BTreeMap<_, _> =
+            entries.iter().map(|it| (it.without_fallbacks(), 0)).collect();
+        for (entry, count) in &over.entries {
+            *counts.entry(entry.without_fallbacks()).or_default() += count;
+        }
+        counts.extend((over.others > 0).then(|| (OTHER.to_owned(), over.others)));
         for (budget, count) in counts {
-            out.count(&table::OVER_BUDGET, &[name, budget, shadow], count);
+            out.count(&table::OVER_BUDGET, &[name, &budget, shadow], count);
         }
     }
 }

@@ -26,8 +26,9 @@ impl<'a> Request<'a> {
 
     /// The budget that an entry names; `None` if that is no valid name.
     pub fn budget(&self, entry: &BudgetEntry) -> Option<ResourceName> {
-        let Some((prefix, field)) = entry.as_str().trim_end_matches('}').split_once('{') else {
-            return ResourceName::new(entry.as_str()).ok();
+        let text = entry.without_fallbacks();
+        let Some((prefix, field)) = text.trim_end_matches('}').split_once('{') else {
+            return ResourceName::new(&text).ok();
         };
         let value = match field.strip_prefix("metadata.") {
             Some(key) => self.metadata.get(key).map(String::as_str).map(ResourceName::encode),

@@ -327,6 +327,7 @@ pub(super) fn random_feedback(random: &mut StdRng, lease: LeaseId, limit_max: u6
             feedback,
             counted: Some(Load::Scalar(5)),
             counted_window_ms: Some(if n == 3 { 1 } else { 60_000 }),
+            details: None,
             ..Release::new(lease, used)
         }),
         _ => Command::Release(Release { feedback, ..Release::new(lease, used) }),

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::layer::{Layer, Paths, child};
-use crate::model::name::BudgetEntry;
+use crate::model::budget_entry::BudgetEntry;
 use crate::model::patch::Patch;
 
 /// The budgets or the shadow budgets of a definition.

@@ -64,7 +64,7 @@ impl State {
         let write_offs =
             blocks.filter_map(|(_, block)| limit.charge_in(&block.write_off.as_ref()?.charges));
         let written_off: u128 = write_offs.map(|charge| u128::from(charge.amount)).sum();
-        written_off + self.indexes.charged.get(&resource.id, limit.counter.id)
+        written_off + self.indexes.bills.charged.get(&resource.id, limit.counter.id)
     }
 
     /// Sums the costs of the held leases again, after a change of the spec.

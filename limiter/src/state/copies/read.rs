@@ -7,19 +7,20 @@ use std::sync::Arc;
 use crate::caps;
 use crate::collections::prefixes::under;
 use crate::limit::Counter;
+use crate::model::budget_entry::BudgetEntry;
 use crate::model::calendar::Calendar;
 use crate::model::command::{Acquire, Command, PutClaimed};
 use crate::model::copies::{BudgetView, ChargeBudgets, LimitView};
 use crate::model::edit::Edit;
 use crate::model::hash::stored_of;
 use crate::model::ids::{LeaseSeq, ResourceId};
-use crate::model::name::{BudgetEntry, LaneName, Placement, ResourceName};
-use crate::model::numbers::Metadata;
+use crate::model::name::{Placement, ResourceName};
 use crate::model::outcome::{ResourceUsage, ResourceView};
 use crate::model::patch::Patch;
 use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;
 use crate::state::State;
+use crate::state::admission::budget::Payer;
 
 /// Returns the number and the remaining milliseconds of the period that is current some milliseconds
 /// after the end of another. The core knows no dates.
@@ -93,12 +94,11 @@ impl State {
     /// The budgets of an acquire that this group does not define, so that they may be global.
     #[must_use]
     pub fn foreign_budgets(&self, acquire: &Acquire) -> Vec<ResourceName> {
-        let (mut names, lane) = (Vec::new(), acquire.lane.as_ref());
+        let mut names = Vec::new();
         for member in acquire.members() {
             let Some(spec) = self.spec_of(member) else { continue };
             for (entry, _) in spec.budget_entries() {
-                let lane = lane.cloned().unwrap_or(LaneName::DEFAULT);
-                let name = self.foreign_budget(entry, &lane, &acquire.metadata);
+                let name = self.foreign_budget(entry, Payer::of(acquire));
                 names.extend(name.filter(|name| !names.contains(name)));
             }
         }
@@ -117,13 +117,8 @@ impl State {
         }
     }
 
-    fn foreign_budget(
-        &self,
-        entry: &BudgetEntry,
-        lane: &LaneName,
-        metadata: &Metadata,
-    ) -> Option<ResourceName> {
-        let name = entry.expand(lane, metadata).filter(|name| !self.defines(name))?;
+    fn foreign_budget(&self, entry: &BudgetEntry, payer: Payer<'_>) -> Option<ResourceName> {
+        let name = payer.budget(entry)?.ok().filter(|name| !self.defines(name))?;
         ResourceName::new(&name).ok()
     }
 
@@ -222,7 +217,7 @@ impl State {
         let mut waiters = waiters.filter_map(|seq| Some((seq, self.records.leases.get(seq)?)));
         let mut names = Vec::new();
         for (_, lease) in waiters.by_ref().take(max) {
-            let name = |entry| self.foreign_budget(entry, lease.lane(), &lease.metadata);
+            let name = |entry| self.foreign_budget(entry, lease.payer());
             names.extend(cursor.entries.iter().filter_map(name));
         }
         let from = waiters.next().map(|(seq, lease)| (lease.priority, seq));
@@ -233,7 +228,8 @@ impl State {
     /// so its excess would count in that period. O(budgets with leases).
     #[must_use]
     pub fn ended_copies(&self, now: LogTime) -> Vec<ResourceName> {
-        let charged = self.indexes.charged.keys().filter_map(|id| self.records.resources.get(*id));
+        let charged =
+            self.indexes.bills.charged.keys().filter_map(|id| self.records.resources.get(*id));
         let ended = charged.filter(|it| it.copy().is_some()).filter(|copy| {
             copy.counters.iter().filter_map(Counter::period).any(|(_, ends_at)| ends_at <= now)
         });

@@ -12,6 +12,11 @@ use crate::model::stored::stored;
 pub(crate) const UNDATED: i32 = i32::MIN;
 /// The name under which the estimated spend is stored among the dimensions.
 const ESTIMATED_SPEND: &str = "";
+/// The names that begin the billed dimensions and the missing prices, each of which follows the last.
+const BILLED: &str = "$";
+const UNPRICED: &str = "?";
+
+type Units<'a> = SmallVec<[(&'a str, u64); 4]>;
 
 /// An addition to a row.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -23,7 +28,11 @@ pub(crate) struct Increment<'a> {
     /// The part of `spend` that is an estimate.
     pub estimated_spend: u64,
     /// Units by dimension.
-    pub dimensions: SmallVec<[(&'a str, u64); 4]>,
+    pub dimensions: Units<'a>,
+    /// The units that were reported for the bill, by the key of their price.
+    pub billed: Units<'a>,
+    /// The dimensions whose own price was missing.
+    pub unpriced: SmallVec<[&'a str; 1]>,
 }
 
 /// The rows that a lease was counted in.
@@ -70,16 +79,26 @@ impl<'a> Increment<'a> {
         self.used = add(self.used, more.used);
         self.spend = self.spend.into_iter().chain(more.spend).reduce(add);
         self.estimated_spend = add(self.estimated_spend, more.estimated_spend);
-        for &(name, units) in &more.dimensions {
-            if let Some((_, sum)) = self.dimensions.iter_mut().find(|(own, _)| *own == name) {
-                *sum = add(*sum, units);
-            } else if self.dimensions.len() < caps::DIMENSIONS_PER_LOAD_MAX {
-                self.dimensions.push((name, units));
+        for (sums, more, max) in [
+            (&mut self.dimensions, &more.dimensions, caps::DIMENSIONS_PER_LOAD_MAX),
+            (&mut self.billed, &more.billed, caps::BILLED_DIMENSIONS_MAX),
+        ] {
+            for &(name, units) in more {
+                if let Some((_, sum)) = sums.iter_mut().find(|(own, _)| *own == name) {
+                    *sum = add(*sum, units);
+                } else if sums.len() < max {
+                    sums.push((name, units));
+                }
+            }
+        }
+        for name in &more.unpriced {
+            if !self.unpriced.contains(name) && self.unpriced.len() < caps::BILLED_DIMENSIONS_MAX {
+                self.unpriced.push(name);
             }
         }
     }
 
-    /// Subtracts an earlier addition, and drops the dimensions that this empties.
+    /// Subtracts what an expiry has added, and drops the dimensions that this empties.
     fn subtract(&mut self, less: &Increment<'_>) {
         self.leases = self.leases.saturating_sub(less.leases);
         self.estimated = self.estimated.saturating_sub(less.estimated);
@@ -98,19 +117,25 @@ impl<'a> Increment<'a> {
     fn reborrow(&self) -> Increment<'_> {
         let Self { leases, estimated, used, spend, estimated_spend, .. } = *self;
         let dimensions = SmallVec::from_slice(self.dimensions.as_slice());
-        Increment { leases, estimated, used, spend, estimated_spend, dimensions }
+        let billed = SmallVec::from_slice(self.billed.as_slice());
+        let unpriced = SmallVec::from_slice(self.unpriced.as_slice());
+        Increment { leases, estimated, used, spend, estimated_spend, dimensions, billed, unpriced }
     }
 }
 
 impl Sums<'_> {
     fn encode(self, capacity: usize) -> Box<[u8]> {
-        let Increment { leases, estimated, used, spend, estimated_spend, dimensions } = self.total;
+        let Increment { leases, estimated, used, spend, estimated_spend, .. } = self.total;
+        let Increment { dimensions, billed, unpriced, .. } = self.total;
+        let billed = billed.first().map(|_| (BILLED, 0)).into_iter().chain(billed);
+        let unpriced = unpriced.first().map(|_| UNPRICED).into_iter().chain(unpriced);
         let estimate = spend.filter(|_| self.knows_estimate);
         let estimate = estimate.map(|spend| (ESTIMATED_SPEND, estimated_spend.min(spend)));
         let totals = (leases, estimated, used, spend);
         let bytes = postcard::to_extend(&totals, Vec::with_capacity(capacity)).and_then(|bytes| {
-            let mut pairs = dimensions.iter().chain(&estimate);
-            pairs.try_fold(bytes, |bytes, pair| postcard::to_extend(pair, bytes))
+            let pairs = dimensions.into_iter().chain(estimate).chain(billed);
+            let mut pairs = pairs.chain(unpriced.map(|name| (name, 0)));
+            pairs.try_fold(bytes, |bytes, pair| postcard::to_extend(&pair, bytes))
         });
         bytes.unwrap_or_default().into()
     }
@@ -125,10 +150,13 @@ impl UsageRecord {
         let ((leases, estimated, used, spend), mut rest) =
             postcard::take_from_bytes(&self.sums).unwrap_or_default();
         let mut total = Increment { leases, estimated, used, spend, ..Increment::default() };
-        let mut knows_estimate = total.spend.is_none();
+        let (mut knows_estimate, mut section) = (total.spend.is_none(), "");
         while let Ok((pair, after)) = postcard::take_from_bytes(rest) {
             match pair {
                 (ESTIMATED_SPEND, units) => (total.estimated_spend, knows_estimate) = (units, true),
+                (name @ (BILLED | UNPRICED), _) => section = name,
+                pair if section == BILLED => total.billed.push(pair),
+                (name, _) if section == UNPRICED => total.unpriced.push(name),
                 pair => total.dimensions.push(pair),
             }
             rest = after;
@@ -162,10 +190,23 @@ impl UsageRecord {
 
     pub(super) fn view(&self) -> UsageRow {
         let Sums { total, knows_estimate } = self.sums();
-        let Increment { leases, estimated, used, spend, estimated_spend, dimensions } = total;
-        let dimensions = dimensions.into_iter().map(|(name, n)| (name.to_owned(), n)).collect();
+        let Increment { leases, estimated, used, spend, estimated_spend, .. } = total;
+        let [dimensions, billed] = [total.dimensions, total.billed]
+            .map(|units| units.into_iter().map(|(name, n)| (name.to_owned(), n)).collect());
+        let unpriced = total.unpriced.into_iter().map(str::to_owned).collect();
         let estimated_spend = (spend.is_some() && knows_estimate).then_some(estimated_spend);
         let (key, kind) = (self.key.clone(), self.kind);
-        UsageRow { key, leases, used, dimensions, spend, estimated, estimated_spend, kind }
+        UsageRow {
+            key,
+            leases,
+            used,
+            dimensions,
+            spend,
+            estimated,
+            estimated_spend,
+            kind,
+            billed,
+            unpriced,
+        }
     }
 }

@@ -8,9 +8,10 @@
 //! The check compares a change with the definition that it replaces, so it is part of the command:
 //! another change could come between an earlier check and this entry.
 
+use crate::model::budget_entry::BudgetEntry;
 use crate::model::condition::BudgetScope;
 use crate::model::edit::Edit;
-use crate::model::name::{BudgetEntry, NamePattern, ResourceName};
+use crate::model::name::{NamePattern, ResourceName};
 use crate::model::outcome::Refusal;
 use crate::model::spec::ResourceSpec;
 use crate::state::State;

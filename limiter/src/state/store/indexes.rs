@@ -12,10 +12,10 @@ use crate::collections::index::Index;
 use crate::collections::paged::Paged;
 use crate::collections::past::PastClaimIndex;
 use crate::collections::prefixes::Prefixes;
-use crate::collections::sums::Sums;
 use crate::model::ids::{BlockId, LeaseSeq, ResourceId};
 use crate::model::name::{NamePattern, ResourceName};
 use crate::model::time::LogTime;
+use crate::state::bill::BillIndex;
 use crate::state::copies::CopyIndex;
 use crate::state::daily::index::UsageIndex;
 use crate::state::lease::{LeaseRecord, LeaseStage};
@@ -75,8 +75,7 @@ pub(crate) struct Indexes {
     /// The permits of all blocks that are not leases yet.
     pub permits: u64,
     pub quiet: Quiet,
-    /// The charges that leases can still correct, by budget.
-    pub charged: Sums<ResourceId>,
+    pub bills: BillIndex,
     pub usage: UsageIndex,
     pub copies: CopyIndex,
     pub own: OwnIndex,
@@ -207,7 +206,7 @@ impl Indexes {
                 indexes.requests.hash(lease.request.as_str()),
                 Retained::Lease(seq).number(),
             );
-            lease.bill.iter().for_each(|bill| bill.list(&mut indexes.charged));
+            lease.bill.iter().for_each(|bill| bill.list(&mut indexes.bills));
             if let LeaseStage::Ended(end) = &lease.stage {
                 let list = if lease.is_archived() { &mut archived } else { &mut ended };
                 list.push((end.at, seq));

@@ -2,9 +2,10 @@
 
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::model::billing::BillTerms;
 use crate::model::event::Corrections;
 use crate::model::ids::ResourceId;
-use crate::model::level::{LEVEL_BUDGETS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::level::{LEVEL_BUDGETS, LEVEL_EDITS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::load::Load;
 use crate::model::name::{LimitName, RequestId, ResourceName};
 use crate::model::numbers::Metadata;
@@ -21,12 +22,14 @@ struct Extended {
     share: Option<Box<Share>>,
     is_fast: bool,
     bill: Option<Box<Bill>>,
+    terms: Option<Box<BillTerms>>,
 }
 stored!(Extended: [] resource [] {
     1: progress since LEVEL_FEEDBACK,
     2: share since LEVEL_SHARING,
     3: is_fast since LEVEL_FAST,
     4: bill since LEVEL_BUDGETS,
+    5: terms since LEVEL_EDITS,
 });
 
 /// The serialized form.
@@ -69,6 +72,7 @@ impl Serialize for LeaseRecord {
                 share: self.share.clone(),
                 is_fast: self.is_fast,
                 bill: self.bill.clone(),
+                terms: self.terms.clone(),
             },
             resource_name: &self.resource_name,
             request: &self.request,
@@ -157,6 +161,7 @@ impl From<StoredLease> for LeaseRecord {
             share: stored.extended.share,
             is_fast: stored.extended.is_fast,
             bill: stored.extended.bill,
+            terms: stored.extended.terms,
             resource_name: stored.resource_name,
             request: stored.request,
             body: stored.body,

@@ -7,13 +7,14 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::limit::gate::Gate;
 use crate::limit::{Counter, Limit, Usage};
+use crate::model::budget_entry::BudgetEntry;
 use crate::model::feedback::FeedbackSpec;
 use crate::model::ids::LeaseSeq;
 use crate::model::lane::LaneSpec;
 use crate::model::level::{
     LEVEL_BUDGETS, LEVEL_COPIES, LEVEL_EDITS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE, LEVEL_SHARING,
 };
-use crate::model::name::{BudgetEntry, LaneKey, LimitName, ResourceName};
+use crate::model::name::{LaneKey, LimitName, ResourceName};
 use crate::model::price::Prices;
 use crate::model::spec::{Grants, LeaseSpec, LimitSpec, QueueSpec, ResourceSpec};
 use crate::model::stored::stored;

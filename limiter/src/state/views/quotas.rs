@@ -4,12 +4,14 @@ use std::borrow::Cow;
 
 use crate::collections::live;
 use crate::limit::Limit;
+use crate::model::command::Acquire;
 use crate::model::ids::ResourceId;
-use crate::model::name::{LaneName, ResourceName};
-use crate::model::numbers::Metadata;
+use crate::model::name::ResourceName;
 use crate::model::outcome::LimitUsage;
 use crate::model::time::LogTime;
 use crate::state::State;
+use crate::state::admission::budget::Payer;
+use crate::state::lease::DEFAULT_LANE;
 use crate::state::resource::ResourceRecord;
 
 /// The usage of the limits that decide a request.
@@ -27,16 +29,11 @@ impl State {
     /// The quotas of a request at log time `at`. A global budget is read from this group's copy.
     /// `None` if the name is no resource and matches no template. O(limits).
     #[must_use]
-    pub fn quotas(
-        &self,
-        name: &ResourceName,
-        lane: &LaneName,
-        metadata: &Metadata,
-        at: LogTime,
-    ) -> Option<Quotas> {
+    pub fn quotas(&self, name: &ResourceName, acquire: &Acquire, at: LogTime) -> Option<Quotas> {
         let ((id, record), at) = (self.find_or_template(name)?, at.max(self.now()));
         let mut budgets: Vec<(ResourceName, LimitUsage)> = Vec::new();
-        for name in record.spec.budgets.iter().filter_map(|entry| entry.expand(lane, metadata)) {
+        let Payer { lane, metadata, .. } = Payer::of(acquire);
+        for name in record.spec.budgets.iter().filter_map(|it| it.expand(lane, metadata).ok()) {
             if let Ok(name) = ResourceName::new(&name)
                 && budgets.iter().all(|(other, _)| *other != name)
                 && let Some((id, budget)) = self.find_budget(&name)
@@ -45,7 +42,7 @@ impl State {
                 budgets.extend(limits.into_iter().map(|limit| (name.clone(), limit)));
             }
         }
-        let ceilings = self.parts_usage(id, &record, lane, at).ceilings;
+        let ceilings = self.parts_usage(id, &record, lane.unwrap_or(&DEFAULT_LANE), at).ceilings;
         Some(Quotas { limits: self.limits_left(id, &record, at), ceilings, budgets })
     }
 

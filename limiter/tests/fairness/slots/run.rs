@@ -119,6 +119,7 @@ impl<'a> Run<'a> {
                 metadata: Metadata::default(),
                 lane: LaneName::new(&format!("t{tenant}")).ok(),
                 alternatives: Vec::new(),
+                terms: None,
             }),
             Step::Release(tenant, lease) => {
                 self.schedule(at_s, Step::Acquire(tenant));

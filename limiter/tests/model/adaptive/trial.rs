@@ -222,6 +222,7 @@ impl<'a> Trial<'a> {
             resource: self.resource.clone(),
             wait_ms: core::WaitMs::new(wait_ms).unwrap(),
             alternatives: Default::default(),
+            terms: None,
             ..acquire.clone()
         };
         let Reply::Acquired(lease) = self.apply(Command::Acquire(acquire))? else { unreachable!() };

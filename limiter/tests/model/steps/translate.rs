@@ -376,6 +376,7 @@ pub fn command(
             billed: report.billed.map(|parts| map(parts.iter().copied())),
             counted: used(report.counted, names),
             counted_window_ms: report.counted_window_ms,
+            details: None,
             basis: match (report.is_unused, report.is_estimated) {
                 (true, _) if report.is_extended => core::Basis::UnusedExtended,
                 (true, _) => core::Basis::Unused,
@@ -438,6 +439,7 @@ fn acquire(source: &Acquire, names: Dimensions) -> core::Acquire {
         metadata: core::Metadata::new(user.into_iter().collect()).unwrap(),
         lane: (source.lane != "default").then(|| core::LaneName::new(source.lane).unwrap()),
         alternatives: source.alternatives.iter().map(|name| resource_name(name)).collect(),
+        terms: None,
     }
 }
 

@@ -60,6 +60,7 @@ impl Group {
             metadata: Metadata::default(),
             lane: LaneName::new(lane).ok(),
             alternatives: Vec::new(),
+            terms: None,
         })
     }
 }

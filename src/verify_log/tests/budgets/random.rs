@@ -169,6 +169,7 @@ impl History {
                     billed,
                     counted,
                     counted_window_ms,
+                    details: None,
                     basis,
                 })
             }

@@ -121,6 +121,7 @@ fn random_commands(index: u64, random: &mut StdRng) -> Vec<Command> {
         metadata: Metadata::default(),
         lane: None,
         alternatives: Vec::new(),
+        terms: None,
     };
 
     vec![if random.random_ratio(1, 3) {
