@@ -39,7 +39,7 @@ impl DerefMut for TemplateView {
     }
 }
 
-/// The fullest and the paused resources of a template: its instances and its overrides.
+/// One page of the fullest and the paused resources of a template: its instances and its overrides.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct TemplateStats {
@@ -55,6 +55,9 @@ pub struct TemplateStats {
     pub fullest: Vec<InstanceStats>,
     /// The paused ones: manual pauses first, and then by name.
     pub paused: Vec<InstanceStats>,
+    /// The `cursor` for the next page of both lists, or `null` on the last page. If the node no longer
+    /// has the scan by then, the further pages list everything by name, and so repeat some entries.
+    pub next_cursor: Option<String>,
 }
 
 /// An instance or override of a template, and the usage of its fullest limit.

@@ -25,6 +25,10 @@ pub struct Usage {
     /// The usage includes what the regions have reported of their copies. Absent when false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub regional_copies: bool,
+    /// The global group is unreachable, so this is the usage that this region enforces. It lacks the
+    /// recent grants of other regions. Absent when false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stale: bool,
     /// After a change: caveats, such as a region that cannot learn of it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
