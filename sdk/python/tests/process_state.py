@@ -15,7 +15,7 @@ from ratequeue._async import functions
 from ratequeue._core import log
 from ratequeue._core.outbox import OUTBOX
 from ratequeue._runtime.threads import ThreadRunner
-from ratequeue._wrap import routes
+from ratequeue._wrap import proxies, routes
 from ratequeue._wrap.install import Installation
 
 
@@ -25,6 +25,7 @@ def reset() -> None:
     ratequeue._close_shared_clients()
     functions.shared.clear()
     _limited._current.set(None)
+    proxies._origins.clear()
     _stop_background_requests()
     gc.collect()
     # The collection may have started the release of a dropped lease, whose thread holds the connections of its client.

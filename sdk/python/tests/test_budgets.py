@@ -38,7 +38,9 @@ def priced(setup, client):
         s.budget = s.prefix + "default"
         limits = {"cap": {"kind": "rate", "quota": CAP, "window_ms": 86_400_000, "cost": "spend"}}
         client.templates.put(s.prefix[:-1], {"limits": limits}, match=s.prefix + "*")
-        client.resources.patch(s.name, {"prices": PRICES, "budgets": [s.prefix + "{metadata.user}"], "usage_days": 2})
+        client.resources.patch(
+            s.name, {"prices": PRICES, "budgets": [s.prefix + "{metadata.user=default}"], "usage_days": 2}
+        )
         return s
 
     return priced
@@ -223,7 +225,6 @@ BACKGROUND = {"background": True, "max_output_tokens": 800}
         (None, "/v1/responses", BACKGROUND, EMPTY, 8000, "include_usage"),
         (LOAD, "/v1/responses", BACKGROUND, EMPTY, 10_500, "include_usage"),
         (LOAD, "/v1/responses", {**BACKGROUND, "max_output_tokens": 5}, EMPTY, 7500, "include_usage"),
-        (None, "/v1/audio/speech", {}, EMPTY, 0, "billed nothing"),
         (None, "/v1/images/generations", {}, EXACT, 2500, None),
         ({"output": 500}, PATH, CHAT, EXACT, 1000, "input is not billed"),
     ],

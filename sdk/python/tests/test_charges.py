@@ -239,15 +239,6 @@ def test_greetings_with_a_huge_maximum_run_at_once(setup: NewSetup) -> None:
     SDKS["anthropic-async"].run(s, test, timeout=0)
 
 
-def test_a_lane_header_is_sent_on_with_a_warning(setup: NewSetup, caplog: pytest.LogCaptureFixture) -> None:
-    s = setup()
-    with s.wrap(httpx.Client(), lane="own") as http:
-        http.post(s.url + PATH, json=CHAT, headers={"ratequeue-lane": "other"})
-    assert s.account.counts()["last"]["headers"]["ratequeue-lane"] == "other"
-    assert set(s.stats()["lanes"]) - {"default"} == {"own"}
-    assert "RateQueue-Lane is sent on" in caplog.text
-
-
 @pytest.mark.parametrize("grants", ["committed", "fast"])
 def test_a_presets_report_has_the_real_usage_and_its_limit_the_charge(grants: Any, setup: NewSetup) -> None:
     s = setup(headers=False)

@@ -28,15 +28,26 @@ def own(client):
 def test_placeholders(case, client):
     name = case["name"]
     transport = httpx.MockTransport(lambda _: httpx.Response(200, json=client.stats(name)["held"]))
-    with ratequeue.wrap(
-        httpx.Client(transport=transport), case["template"], client=client, lane=case.get("lane")
-    ) as http:
-        if name is None:
-            with pytest.raises(ratequeue.ConfigurationError, match="invalid resource name"):
-                http.post(API, json={"model": case.get("model")})
-        else:
-            client.resources.put(name, ONE_SLOT)
-            assert http.post(API, json={"model": case.get("model")}).json() == 1
+
+    def post():
+        limited = ratequeue.wrap(
+            httpx.Client(transport=transport), case["template"], client=client, lane=case.get("lane")
+        )
+        with limited as http:
+            return http.post(API, json={"model": case.get("model")}).json()
+
+    if name is None:
+        with pytest.raises(ratequeue.ConfigurationError, match=r"invalid resource name|has no lane"):
+            post()
+    else:
+        client.resources.put(name, ONE_SLOT)
+        assert post() == 1
+
+
+def test_a_request_without_a_model_needs_no_lane(client):
+    http = httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200)))
+    with ratequeue.wrap(http, "lanes/{lane}/{model}", client=client) as limited:
+        assert limited.get(API).status_code == 200
 
 
 @pytest.mark.parametrize("way", ["install", "wrap", "transport"])
@@ -75,7 +86,9 @@ def test_each_tenant_overflows_on_its_own_in_a_pool(own, client, mock):
             assert [each.counts()["requests"] for each in accounts] == expected
 
 
-@pytest.mark.parametrize("resource", ["lanes/task/{lane}", ["lanes/task/{lane}", "lanes/task/default"]], ids=str)
+@pytest.mark.parametrize(
+    "resource", ["lanes/task/{lane=default}", ["lanes/task/{lane=default}", "lanes/task/default"]], ids=str
+)
 def test_a_celery_task_holds_the_resource_of_its_lane(resource, own, client):
     app, calls = celery.Celery("lanes", broker="memory://", set_as_current=False), []
 
@@ -90,3 +103,9 @@ def test_a_celery_task_holds_the_resource_of_its_lane(resource, own, client):
     teams = ["a|b", 0, None]
     assert [task(team) for team in teams] == ["lanes/task/a%7Cb", "lanes/task/0", "lanes/task/default"]
     assert calls == teams
+    with ratequeue.options(lane="enclosing"):
+        assert [task("own"), task(None)] == ["lanes/task/own", "lanes/task/enclosing"]
+
+    Limited.ratequeue_resource = "lanes/task/{lane}"
+    with pytest.raises(ratequeue.ConfigurationError, match="has no lane"):
+        task(None)

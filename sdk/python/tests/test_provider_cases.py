@@ -16,7 +16,7 @@ import ratequeue
 from ratequeue import _usage
 from ratequeue._core.feedback import Feedback
 from ratequeue._core.resource import OPEN_QUOTA
-from ratequeue._providers import caps, maximum, profiles, response
+from ratequeue._providers import caps, maximum, profiles, response, stream_usage, work
 from ratequeue._providers.estimates import Estimates
 from ratequeue._providers.exchange import Ending, Exchange
 from ratequeue._providers.request import ProviderRequest
@@ -38,11 +38,15 @@ def expanded(body: str) -> bytes:
     return re.sub("<([0-9]+)>", lambda found: "x" * int(found[1]), body).encode()
 
 
-def request_of(case: Any, body: bytes = b"{}") -> ProviderRequest:
+def url_of(case: Any) -> str:
     profile = profiles.named(case["provider"])
     default = profiles.data()["formats"][profile["format"]]["generate"][0] if profile["format"] else ""
-    url = f"http://{case.get('host', '127.0.0.1')}{case.get('path', '/x' + default)}"
-    return ProviderRequest(profile, case.get("method", "POST"), url, body)
+    return f"http://{case.get('host', '127.0.0.1')}{case.get('path', '/x' + default)}"
+
+
+def request_of(case: Any, body: bytes = b"{}", encoding: str = "") -> ProviderRequest:
+    profile = profiles.named(case["provider"])
+    return ProviderRequest(profile, case.get("method", "POST"), url_of(case), body, encoding=encoding)
 
 
 def load_of(request: ProviderRequest, estimates: Estimates, view: Any = None) -> Any:
@@ -78,7 +82,7 @@ def test_detection(case: Any) -> None:
 def test_load_and_model(case: Any) -> None:
     request = request_of(case, expanded(case["body"]))
     assert load_of(request, Estimates()) == case["load"]
-    assert (request.model or (None, False)) == (case["model"], case.get("model_optional", False))
+    assert (request.model_or_stand_in or (None, False)) == (case["model"], case.get("model_optional", False))
 
 
 @cases("usage")
@@ -122,7 +126,7 @@ def test_a_rejection_caps_an_estimate_for_a_minute(case: Any) -> None:
     assert estimates.capped(case["load"], None, now=61) == case["load"]
 
 
-def played(case: Any, lease: str) -> Iterator[tuple[Any, Exchange, Feedback]]:
+def played(case: Any, lease: str) -> Iterator[tuple[Any, Feedback]]:
     """Plays and checks the steps of a case, and yields each one's result."""
     estimates, view = Estimates(), case.get("resource")
     for step in (each for each in case["steps"] for _ in range(each.get("times", 1))):
@@ -131,6 +135,8 @@ def played(case: Any, lease: str) -> Iterator[tuple[Any, Exchange, Feedback]]:
         assert load == step.get("load", load), step
 
         lane = None if lease == "plain" else step.get("lane", "default")
+        fields = work.acquire_fields(request, load, "given" not in case, estimates, step.get("lane", "default"))
+        assert "earmark" not in step or fields["earmark"] == step["earmark"], step
         exchange = Exchange(request, "r", load, estimates, "given" not in case, lease == "priced", lane)
         exchange.view, ending = view, step.get("end", "eof")
         if ending not in ("unsent", "no_response"):
@@ -143,7 +149,7 @@ def played(case: Any, lease: str) -> Iterator[tuple[Any, Exchange, Feedback]]:
         assert "used" not in step or (feedback.used or {}) == step["used"], step
         assert feedback.counted == step.get("counted"), step
         assert feedback.counted_window_ms == step.get("counted_window_ms"), step
-        yield step, exchange, feedback
+        yield step, feedback
 
 
 @cases("exchanges")
@@ -151,25 +157,75 @@ def test_a_sequence_of_exchanges(case: Any) -> None:
     assert list(played(case, "plain"))
 
 
+def check_bill(feedback: Feedback, case: Any) -> None:
+    names = ("billed", "estimated_part", "spend", "estimated")
+    sent = {name: feedback.fields().get(name) for name in names}
+    assert sent == {**{name: case.get(name) for name in names}, "estimated": case.get("estimated") or None}, case
+
+
 @cases("endings")
 def test_an_unknown_usage_is_guessed_and_marked(case: Any) -> None:
-    for step, exchange, feedback in played(case, case.get("lease", "priced")):
-        bill = exchange.response.bill if exchange.response else None
-        assert (feedback.billed, feedback.estimated) == (step.get("billed"), step.get("estimated", False)), step
-        assert (bill.unpriced if bill else None) == step.get("unpriced"), step
+    for step, feedback in played(case, case.get("lease", "priced")):
+        check_bill(feedback, step)
 
 
 @cases("bills")
 def test_only_a_priced_lease_has_a_bill(case: Any) -> None:
     request, ending = request_of(case, expanded(case.get("request", "{}"))), case.get("end", "eof")
     for priced in (True, False):
-        exchange = Exchange(request, "r", load_of(request, Estimates()), Estimates(), estimated=True, priced=priced)
+        load, lane = load_of(request, Estimates()), "default" if priced else None
+        exchange = Exchange(request, "r", load, Estimates(), estimated=True, priced=priced, billed_lane=lane)
         if ending not in ("unsent", "no_response"):
             headers = {**(STREAM if "stream" in case else JSON), **case.get("headers", {})}
             reader = exchange.receive(case.get("status", 200), headers, CASES["now_unix"])
             reader.feed(expanded(case.get("stream", case.get("body", ""))))
         feedback = exchange.finish("broken" if ending == "no_response" else ending)
-        assert feedback.billed == (case["billed"] if priced else None)
+        if priced:
+            check_bill(feedback, case)
+            assert feedback.used == case.get("used", feedback.used)
+        else:
+            assert (feedback.billed, feedback.estimated_part, feedback.spend) == (None, None, None)
+
+
+@cases("acquires")
+def test_the_earmark_and_the_prices_that_a_request_needs(case: Any) -> None:
+    request = request_of(case, expanded(case["request"]))
+    load = case.get("given") or load_of(request, Estimates())
+    fields = work.acquire_fields(request, load, "given" not in case, Estimates(), "default")
+    assert fields == {name: case[name] for name in ("earmark", "priced_by") if name in case}
+
+
+@cases("usage_requests")
+def test_a_stream_asks_for_its_usage(case: Any) -> None:
+    headers = case.get("headers", {})
+    request = request_of(case, case["body"].encode(), headers.get("content-encoding", ""))
+    options = stream_usage.options_for(request, url_of(case), headers)
+    assert options == case["stream_options"]
+    if options is not None:
+        changed = json.loads(stream_usage.body_with(request, options))
+        assert changed == {**json.loads(case["body"]), "stream_options": options}
+
+
+@cases("usage_chunks")
+@pytest.mark.parametrize("blank", ["\n\n", "\r\n\r\n"])
+@pytest.mark.parametrize("size", [1, 7, 1 << 20])
+def test_only_the_usage_chunk_is_hidden(case: Any, blank: str, size: int) -> None:
+    first, event, last = f": keepalive{blank}", f"id: 1\ndata: {case['event']}{blank}", "data: [DONE]"
+    body, usage_filter = (first + event + last).encode(), stream_usage.UsageFilter()
+    passed = b"".join(usage_filter.push(body[start : start + size]) for start in range(0, len(body), size))
+    assert (passed.decode(), usage_filter.flush().decode()) == (first if case["hidden"] else first + event, last)
+
+
+def test_a_large_event_is_not_held_back() -> None:
+    usage_filter, event = stream_usage.UsageFilter(), b"data: " + b"x" * stream_usage.EVENT_MAX + b"\n"
+    passed = usage_filter.push(event)
+    assert len(passed) > stream_usage.EVENT_MAX
+    assert passed + usage_filter.push(b'\ndata: {"usage": {}}\n\n') == event + b"\n"
+
+
+@cases("usage_rejections")
+def test_only_an_error_about_the_field_is_resent(case: Any) -> None:
+    assert stream_usage.is_rejection(case["status"], expanded(case["body"])) == case["resend"]
 
 
 @pytest.mark.parametrize("case", PRESET_CASES["cases"])

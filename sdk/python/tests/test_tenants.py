@@ -107,7 +107,11 @@ class RecordingClient(AsyncClient):
             assert record.lease.spend == price
             return record.lease
 
-        return SimpleNamespace(open=open_lease)
+        def with_fields(fields: Any) -> Any:
+            pending._with_fields(fields)
+            return SimpleNamespace(open=open_lease)
+
+        return SimpleNamespace(_with_fields=with_fields)
 
 
 async def send(sdk: Any, call: Call, question: str) -> None:

@@ -52,13 +52,16 @@ def send_httpx(http, case, base_url, abandoned):
     request = http.build_request(case["method"], base_url + case["path"], headers=case["headers"], content=body)
     response = http.send(request, stream=True, follow_redirects=True)
     abandoned.callback(response.close)
-    {"all": response.read, "close": response.close, "abandon": lambda: None}[case.get("read", "all")]()
+    case["text"] = {"all": response.read, "close": response.close, "abandon": lambda: None}[case.get("read", "all")]()
     return response
 
 
 @contextmanager
 def with_httpx(case, node_url, resource, upstream):
-    """An integration yields a function that sends the case's request, and one that prepares it for an outage."""
+    """An integration yields a function that sends the case's request, and one that prepares it for an outage.
+
+    The first leaves the body of the response in the case's ``text``.
+    """
     with wrapped(httpx.Client(), case, node_url, resource) as (http, client), http, ExitStack() as abandoned:
         yield lambda: send_httpx(http, case, upstream, abandoned).status_code, client.resources.get
 
@@ -73,7 +76,7 @@ def with_requests(case, node_url, resource, upstream):
                 case["method"], upstream + case["path"], headers=case["headers"], data=body, stream=True
             )
             abandoned.callback(response.close)
-            {"all": lambda: response.content, "close": response.close, "abandon": lambda: None}[
+            case["text"] = {"all": lambda: response.content, "close": response.close, "abandon": lambda: None}[
                 case.get("read", "all")
             ]()
             return response.status_code
@@ -93,7 +96,7 @@ def with_asyncio(case, node_url, resource, upstream):
         request = http.build_request(case["method"], upstream + case["path"], headers=case["headers"], content=body)
         responses.append(response := await http.send(request, stream=True, follow_redirects=True))
         if case.get("read") != "abandon":
-            await (response.aclose() if "read" in case else response.aread())
+            case["text"] = await (response.aclose() if "read" in case else response.aread())
         return response.status_code
 
     async def close():
@@ -204,7 +207,11 @@ def test_wire(integration, traits, case, setup, request, monkeypatch, caplog):
 
     counts = s.account.counts()
     assert counts["requests"] == expect["sent"]
-    if expect["sent"]:
+    assert "text" not in expect or case["text"].decode() == expect["text"]
+    if "stream_options" in expect:
+        changed = {**json.loads(content(case)), "stream_options": expect["stream_options"]}
+        assert json.loads(counts["last"]["body"]) == changed
+    elif expect["sent"]:
         assert counts["last"]["sha256"] == hashlib.sha256(content(case) or b"").hexdigest()
     warnings = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
     assert [expect.get("warns", "?") in each for each in warnings] == [True] * ("warns" in expect), warnings

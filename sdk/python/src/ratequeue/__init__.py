@@ -33,8 +33,10 @@ from ._core.resource import (
     ResourceSettings,
 )
 from ._core.wire import Load
+from ._cost import CostDetails
 from ._flush import flush
 from ._limited import current_lease
+from ._release_info import ReleaseInfo
 from ._remaining import LimitStatus
 from ._runtime.signals import exit_on_signals
 from ._sync.client import Client, Resources, Templates
@@ -68,6 +70,7 @@ __all__ = [
     "Client",
     "ConfigurationError",
     "Conflict",
+    "CostDetails",
     "Duration",
     "FeedbackSettings",
     "IncompleteReport",
@@ -91,6 +94,7 @@ __all__ = [
     "QueueSettings",
     "RateQueueError",
     "Rejected",
+    "ReleaseInfo",
     "ResourceChanges",
     "ResourceSettings",
     "Resources",

@@ -25,6 +25,7 @@ from .errors import ConfigurationError, RateQueueError
 
 R = TypeVar("R")
 L = TypeVar("L")
+A = TypeVar("A", bound="BaseAcquire[Any, Any]")
 
 _NEVER_ENTERED = (
     "the result of acquire() or try_acquire() was never entered, so nothing was limited: "
@@ -50,7 +51,7 @@ class BaseAcquire(Generic[R, L]):
         resource: Target,
         load: Load,
         timeout: Optional[Duration],
-        priority: int,
+        priority: Optional[int],
         ttl: Optional[Duration],
         idempotency_key: Optional[str],
         on_unavailable: Optional[OnUnavailable],
@@ -63,14 +64,16 @@ class BaseAcquire(Generic[R, L]):
         self._on_rejected = on_rejected
         # Validation and the idempotency key are deferred until the acquire is used.
         self._make_request = functools.partial(
-            wire.acquire_request, resource, load, timeout, priority, ttl, idempotency_key, metadata, retry_timeout, lane
+            wire.acquire_request, resource, load, timeout, ttl=ttl, key=idempotency_key, retry_timeout=retry_timeout
         )
+        self._tenant = (lane, priority, metadata)
+        # A task may run the acquire after its block of options has ended.
+        self._options = context.current.get()
+        self._fields: Mapping[str, Any] = {}
         self._on_unavailable = None if on_unavailable is None else check_on_unavailable(on_unavailable)
         self._on_wait = on_wait
         self._uses = itertools.count()
         self._lease: Any = None
-        self._outer_lease: Any = None
-        self._has_lane = lane is not None
         self._failure_before = _last_failure[0]
         self._is_unused = True
 
@@ -89,31 +92,39 @@ class BaseAcquire(Generic[R, L]):
             # Without the resource's name, so that Python shows it once for each line, and not for each user.
             warnings.warn(_NEVER_ENTERED + advice, RuntimeWarning, stacklevel=2)
 
+    def _with_fields(self: A, fields: Mapping[str, Any]) -> A:
+        """Adds the fields that only the acquire of an HTTP request has, such as its earmark."""
+        self._fields = fields
+        return self
+
     def _begin(self) -> tuple[R, AcquireRequest]:
         self._is_unused = False
         # next() is atomic, so only one of several concurrent users gets a lease.
         if next(self._uses):
             raise ConfigurationError("this acquire was already used: call acquire for each block and each open()")
         try:
-            runners, request = self._find_runners(), self._make_request()
+            lane, priority, metadata = self._tenant
+            if block := self._options or context.current.get():
+                lane, priority, metadata = context.completed(block, lane, priority, metadata)
+            runners, request = self._find_runners(), self._make_request(priority, metadata=metadata, lane=lane)
         except BaseException:
             note_failure()
             raise
-        if context.current.get():
-            context.warn_if_ignored(request.name, self._has_lane, request.fields.get("metadata"))
+        if self._fields:
+            request.fields = {**request.fields, **self._fields}
         return runners, request
 
     def _enter(self, lease: L) -> L:
         self._lease = lease
         if isinstance(lease, BaseLease):
-            self._outer_lease = _limited.enter(lease)
+            _limited.enter(lease)
         return lease
 
     def _leave(self) -> Any:
         """Returns the lease of the ending block, or None."""
         lease = self._lease
         if lease is not None:
-            _limited.leave(lease, self._outer_lease)
+            _limited.leave(lease)
         return lease
 
 

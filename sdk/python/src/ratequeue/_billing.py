@@ -7,44 +7,83 @@ count 1,000 and Anthropic's count 200, but both bill 200 of ``input`` and 800 of
 from __future__ import annotations
 
 import functools
+import math
 import re
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
 from typing import Any, Optional
 
 from . import _usage
+from ._core.feedback import Feedback
 from ._core.log import warn_once
-from ._core.wire import DIMENSIONS_MAX, LOAD_MAX, Load, total
-from ._providers.profiles import contains, count, data, select, tokens
+from ._core.wire import DIMENSION_LENGTH_MAX, DIMENSIONS_MAX, LOAD_MAX, Load, total
+from ._providers.profiles import COUNT_MAX, data, select, tokens
 
 Billed = Mapping[str, int]
 NOTHING: Billed = {"input": 0}
 USAGE_HINT = 'An OpenAI chat stream needs stream_options={"include_usage": True}'
-_LONG_WRITE = "cache_write_1h"
+COUNTS = ("input", "output", "cache_read", "cache_write")
 _CACHE = ("cache_read", "cache_write")
+_MODEL = ("model", "response.model", "message.model", "interaction.model", "modelVersion")
+
+
+@dataclass(frozen=True)
+class Items:
+    """A complete bill, by dimension: the units that the provider has reported, and those that are a guess."""
+
+    known: Billed
+    guessed: Billed = field(default_factory=dict)
+    prefix: str = ""
+    """The qualifiers of the tokens, such as ``priority_``."""
+
+    @property
+    def units(self) -> Billed:
+        return Counter(self.known) + Counter(self.guessed)
+
+    def added_to(self, feedback: Feedback, has_response: bool = True) -> Feedback:
+        """Adds the bill to a release. If that is ``estimated``, only the guessed part stays so."""
+        billed = {**NOTHING, **self._qualified(self.units)}
+        if len(billed) > DIMENSIONS_MAX or max(map(len, billed)) > DIMENSION_LENGTH_MAX or total(billed) > LOAD_MAX:
+            return replace(feedback, estimated=True)
+        if not has_response:
+            return replace(feedback, billed=billed)
+        part = self._qualified(self.guessed) or (NOTHING if feedback.estimated else None)
+        return replace(feedback, billed=billed, estimated_part=part, estimated=False)
+
+    def _qualified(self, units: Billed) -> Billed:
+        return {self.prefix + name if name in _token_names() else name: units[name] for name in units if units[name]}
 
 
 class Bill:
-    """The billed tokens of one response, collected from its headers, its body or the events of its stream."""
+    """The billed units of one response, collected from its headers, its body or the events of its stream."""
 
     def __init__(self) -> None:
-        self._counts: dict[str, int] = {}
+        self.counts: dict[str, int] = {}
+        """The reported tokens, by the names in ``COUNTS``."""
+        self.seconds: Optional[int] = None
+        """The length of the audio."""
+        self.usage: Any = None
+        """The provider's last usage object."""
+        self.model: Optional[str] = None
+        self._amounts: Counter[str] = Counter()
+        self._qualifiers: list[Optional[str]] = [None] * len(data()["billing"]["qualifiers"])
         self._text_bytes = 0
         self._is_partial = False
-        self.unpriced: Optional[str] = None
-        """A part of the response that prices cannot express, such as a search."""
 
     @property
-    def is_estimate(self) -> bool:
-        """True if the responses given to :meth:`add` do not determine the cost."""
-        return self._is_partial or self.unpriced is not None
+    def service_tier(self) -> Optional[str]:
+        return self._qualifiers[0]
 
     def read_headers(self, headers: Mapping[str, str]) -> None:
         for name, header in data()["billing"]["headers"].items():
             if found := re.fullmatch("[0-9]{1,15}", headers.get(header, "")):
-                self._counts[name] = int(found[0])
+                self.counts[name] = int(found[0])
+        for index, rule in enumerate(data()["billing"]["qualifiers"]):
+            self._qualify(index, (headers.get(header) for header in rule["headers"]))
 
-    def read(self, event: Any, generates: bool = True) -> bool:
-        """Reads a body or an event. Returns True if it reports the output."""
+    def read(self, event: Any, generates: bool = True, is_body: bool = False) -> bool:
+        """Reads an event, or a body that is no stream. Returns True if it reports the output."""
         shapes = data()["usage"]
         for root in (*data()["billing"]["roots"], *shapes["roots"], *shapes["input_only_roots"]):
             for usage in select(event, root):
@@ -52,41 +91,78 @@ class Bill:
                     if root in shapes["input_only_roots"]:
                         counts.pop("output", None)
                     self._is_partial = root in shapes["input_only_roots"]
-                    self._counts.update(counts)
-                    self.unpriced = self.unpriced or _unpriced_part(event, usage)
+                    self.counts.update(counts)
+                    self._read_details(event, usage)
                     return "output" in counts
+        if is_body:
+            self._read_details(event, next(select(event, "usage"), None))
         return False
 
-    def add(self, response: Any, load: Load) -> Optional[Billed]:
+    def _read_details(self, event: Any, usage: Any) -> None:
+        rules, roots = data()["billing"], (event,) if usage is None else (event, usage)
+        self.usage = usage or self.usage
+        self.model = next((name for name in select(event, *_MODEL) if isinstance(name, str)), self.model)
+        self.seconds = seconds_in(event)
+        for dimension in rules["dimensions"]:
+            amounts = (_amount(counter, root) for counter in dimension["counters"] for root in roots)
+            self._amounts[dimension["name"]] = max(self._amounts[dimension["name"]], *amounts)
+        for index, rule in enumerate(rules["qualifiers"]):
+            self._qualify(index, (text for root in roots for text in select(root, *rule["paths"])))
+
+    def _qualify(self, index: int, candidates: Iterable[Any]) -> None:
+        names = data()["billing"]["qualifiers"][index]["names"]
+        words = (text.lower().split("_") for text in candidates if isinstance(text, str))
+        found = (name for each in words for name in names if name in each)
+        self._qualifiers[index] = self._qualifiers[index] or next(found, None)
+
+    def items(self, load: Load, guessed: Billed, work: Optional[Billed] = None) -> Items:
+        """Returns the complete bill. ``work`` has known units that are no tokens, such as the characters of speech."""
+        known = Counter({**self.counts, **(work or {})})
+        for dimension in data()["billing"]["dimensions"]:
+            amount = max(0, self._amounts[dimension["name"]] - known[dimension.get("less")])
+            if source := dimension.get("from"):
+                amount = min(amount, known[source])
+                known[source] -= amount
+            known[dimension["name"]] = amount
+        for name, units in load.items() if isinstance(load, Mapping) else ():
+            if not (is_token(name) or known[name] or guessed.get(name)):
+                known[name] = units
+        return Items(+known, +Counter(guessed), "".join(f"{name}_" for name in self._qualifiers if name))
+
+    def add(self, response: Any, load: Load) -> Feedback:
         """Reads an SDK's response, error or stream event, or an HTTP response. Returns the bill so far."""
         status = getattr(response, "status_code", None)
-        if isinstance(status, int) and status >= 300:
-            return self.billed(load, tokens(self._text_bytes)) if self._counts else NOTHING
-        event = _usage.unwrap(response)
-        size = _usage.text_size(event, _text_paths())
-        has_output = self.read(event)
-        self._text_bytes = 0 if has_output else self._text_bytes + size
-        if size and not (has_output and _usage.is_last(event)):
-            self._is_partial = True
-        return self.billed(load, tokens(self._text_bytes))
+        if not isinstance(status, int) or status < 300:
+            event = _usage.unwrap(response)
+            size = _usage.text_size(event, _text_paths())
+            has_output = self.read(event)
+            self._text_bytes = 0 if has_output else self._text_bytes + size
+            if size and not (has_output and _usage.is_last(event)):
+                self._is_partial = True
+        elif not self.counts:
+            return Feedback(billed=NOTHING)
+        feedback = Feedback(estimated=self._is_partial)
+        if "input" not in self.counts or not is_billed_by_tokens(load):
+            return feedback
+        return self.items(load, {"output": tokens(self._text_bytes)}).added_to(feedback)
 
-    def assume(self, load: Mapping[str, int], maximum: int) -> None:
-        """Bills the load's input and the most output, for a response whose usage never arrives."""
-        self._counts.setdefault("input", load.get("input", load.get("input_tokens", 0)))
-        self._counts["output"] = max(maximum, load.get("output", load.get("output_tokens", 0)))
 
-    def billed(self, load: Load, text: int) -> Optional[Billed]:
-        """Returns the complete bill, or None to have ``used`` priced. ``text`` is the output since the last report."""
-        # A resource has prices for the parts of its loads, so another kind of load may come without a price for input.
-        if "input" not in self._counts or isinstance(load, int) or (load and not has_input(load)):
-            return None
-        replaced = (*_usage.TOKEN_DIMENSIONS, *_CACHE, _LONG_WRITE)
-        others = {name: units for name, units in load.items() if name not in replaced}
-        parts = {**others, **self._counts, "output": self._counts.get("output", 0) + text}
-        parts[_LONG_WRITE] = min(parts.get(_LONG_WRITE, 0), parts.get("cache_write", 0))
-        parts["cache_write"] = parts.get("cache_write", 0) - parts[_LONG_WRITE]
-        billed = {name: units for name, units in parts.items() if units or name == "input"}
-        return billed if len(billed) <= DIMENSIONS_MAX and total(billed) <= LOAD_MAX else None
+def is_billed_by_tokens(load: Load) -> bool:
+    """Returns False for a load of another kind. Its resource has prices for that load, and maybe none for input."""
+    return isinstance(load, Mapping) and (not load or has_input(load))
+
+
+def is_token(dimension: str) -> bool:
+    return dimension in _usage.TOKEN_DIMENSIONS or dimension in _token_names()
+
+
+def seconds_in(body: Any) -> Optional[int]:
+    """Returns the length of the audio that a transcription reports."""
+    values = select(body, *data()["billing"]["seconds"]["paths"])
+    valid = (
+        value for value in values if type(value) in (int, float) and 0 <= value <= data()["estimate"]["sample_max"]
+    )
+    return next(map(math.ceil, valid), None)
 
 
 def has_input(load: Mapping[str, int]) -> bool:
@@ -112,24 +188,26 @@ def warn_if_input_is_free(resource: str, load: Load) -> None:
         warn_once(("free input", resource), "input is not billed on %s: add 'input' to the load", resource)
 
 
-def warn_if_unpriced(resource: str, bill: Optional[Bill]) -> None:
-    if bill is not None and bill.unpriced:
-        message = "a response for %s has %s, which its prices cannot express, so its spend is an estimate"
-        warn_once(("unpriced", resource), message, resource, bill.unpriced)
+def _amount(counter: Mapping[str, Any], root: Any) -> int:
+    """Returns the amount of one counter of ``billing.dimensions``."""
+    amount = 0
+    for value in select(root, counter["path"]):
+        if ("where" not in counter or _matches(value, counter["where"])) and not _matches(
+            value, counter.get("unless", {})
+        ):
+            counts = [1] if counter.get("each") else select(value, counter["field"]) if "field" in counter else [value]
+            amount += sum(units for units in counts if type(units) is int and 0 <= units <= COUNT_MAX)
+    return amount
 
 
-def _unpriced_part(*roots: Any) -> Optional[str]:
-    for rule in data()["billing"]["unpriced"]:
-        paths, texts = rule["paths"], rule.get("contains")
-        if any(contains(root, paths, texts) if texts else count(root, *paths, minimum=1) for root in roots):
-            return str(rule["part"])
-    return None
+def _matches(value: Any, condition: Mapping[str, list[str]]) -> bool:
+    return any(text in texts for path, texts in condition.items() for text in select(value, path))
 
 
 def _split(usage: Any, generates: bool) -> dict[str, int]:
     """Returns the known counts of a usage object."""
     rules, shapes = data()["billing"], data()["usage"]
-    paths = {**{name: rules[name] for name in ("input", *_CACHE, _LONG_WRITE)}, "output": shapes["output"]}
+    paths = {**{name: rules[name] for name in ("input", *_CACHE)}, "output": shapes["output"]}
     counts = {name: units for name in paths if (units := _usage.with_parts(usage, paths[name])) is not None}
     reported_total = _usage.first_sum(usage, shapes["total"])
     if not generates and reported_total is not None and not {"input", "output"} & set(counts):
@@ -150,4 +228,11 @@ def _split(usage: Any, generates: bool) -> dict[str, int]:
 
 @functools.cache
 def _text_paths() -> frozenset[str]:
-    return frozenset(path for each in data()["formats"].values() for path in each["stream_text"])
+    # The objects of other SDKs repeat their text as the attribute ``text``, which is the path of Cohere's events.
+    return frozenset(path for each in data()["formats"].values() for path in each["stream_text"]) - {"text"}
+
+
+@functools.cache
+def _token_names() -> frozenset[str]:
+    """Returns the dimensions that take qualifiers."""
+    return frozenset((*COUNTS, *(each["name"] for each in data()["billing"]["dimensions"] if "from" in each)))

@@ -23,7 +23,7 @@ from typing import Any, Callable, Generic, Optional, Protocol, TypeVar, cast
 from urllib.parse import unquote
 
 from . import _usage
-from ._billing import NOTHING, USAGE_HINT, Bill, Billed, is_served, warn_if_input_is_free, warn_if_unpriced
+from ._billing import NOTHING, USAGE_HINT, Bill, is_served, seconds_in, warn_if_input_is_free
 from ._core import wire
 from ._core.durations import Duration
 from ._core.effects import Flow
@@ -158,11 +158,13 @@ class LeaseState(Generic[E]):
                 self.handle = None
                 if self.grant.degraded:
                     self._settle_locally(self._release.feedback)
-                elif self.grant.view.is_billed:
+                elif self.grant.view.is_billed or self._release.feedback.spend is not None:
                     OUTBOX.add(self.core, self._release, self.request.lane)
                 else:
                     OUTBOX.note(self.core, self._release, self.valid_until)
-            return self._release
+        if self.grant.degraded:
+            self.grant.view.settle({})
+        return self._release
 
     def hand_over(self, wait: bool) -> bool:
         """Ends the lease. Returns True if the caller need not run :meth:`release`, as for a fast lease without ``wait``."""
@@ -211,7 +213,7 @@ class LeaseState(Generic[E]):
                 self.is_waived, self._has_recovered = False, True
                 if self._deferred.billed == NOTHING:
                     # That was the bill of the rejected request.
-                    self.set_billed(None)
+                    self.set_bill(NO_FEEDBACK)
 
     def _unsent(self) -> Feedback:
         with self._lock:
@@ -274,11 +276,13 @@ class LeaseState(Generic[E]):
             log.debug("feedback for lease %s is left to its release: %s", self.id, error)
             self._in_flight = None
 
-    def set_billed(self, billed: Optional[Billed], estimated: bool = False) -> None:
+    def set_bill(self, bill: Feedback) -> None:
         """Replaces the bill of the release. A lease without a spend has none."""
         if self.grant.view.spend is not None and not (self.released or self.inherited):
             with self._lock:
-                self._deferred = replace(self._deferred, billed=billed, estimated=estimated)
+                self._deferred = replace(
+                    self._deferred, billed=bill.billed, estimated=bill.estimated, estimated_part=bill.estimated_part
+                )
 
     def _send_feedback(self) -> Flow[None]:
         """Sends queued feedback, one request at a time. Feedback that fails is queued again."""
@@ -309,6 +313,8 @@ class BaseLease(Generic[E]):
         self._renewer = LeaseRenewer(self._state)
         self._tally: Optional[_usage.Tally] = None
         self._bill: Optional[Bill] = None
+        self._enclosing: Optional[weakref.ref[BaseLease[Any]]] = None
+        """The lease of the block around this one's."""
         self._state.timers.append(self._renewer.stop)
         self._state.handle = weakref.ref(self, _on_collected)
         _open[self._state.handle] = self._state
@@ -360,7 +366,7 @@ class BaseLease(Generic[E]):
         The keys are the resource's limits, ``lane:LIMIT`` for the lane's ceilings, and ``budget:NAME:LIMIT`` for enforced
         budgets.
         """
-        return parse(self._state.grant.view.ratelimit)
+        return parse(self._state.grant.view.ratelimit, self._state.grant.view.ratelimit_policy)
 
     @property
     def over_budget(self) -> list[str]:
@@ -441,7 +447,7 @@ class BaseLease(Generic[E]):
         the :attr:`spend` in place of ``used``, and has no effect without prices. Each report replaces it.
         """
         feedback = Feedback(wire.check_load("used", used))
-        self._state.set_billed(None if billed is None else check_billed(billed))
+        self._state.set_bill(NO_FEEDBACK if billed is None else Feedback(billed=check_billed(billed)))
         self._state.add_feedback(feedback, defer=True)
         self.check()
 
@@ -452,26 +458,28 @@ class BaseLease(Generic[E]):
         with ``stream_options={"include_usage": True}``. ``provider`` selects whether cached tokens count. Raises
         :class:`~ratequeue.LeaseLost`.
 
-        With prices and a load that has ``input``, cached tokens are billed at their own prices. A response or an SDK's exception
-        with an HTTP error status bills no tokens. After :meth:`throttled`, a successful response also reports the outcome
-        ``"ok"``, so that the retry is billed.
+        With prices and a load that has ``input``, cached tokens, service tiers and searches are billed at their own prices. A
+        load with ``seconds`` gets the length of a transcription. A response or an SDK's exception with an HTTP error status bills
+        no tokens. After :meth:`throttled`, a successful response also reports the outcome ``"ok"``, so that the retry is billed.
         """
         if self._state.is_waived and is_served(response):
             self._state.note_outcome("ok")
         if self._tally is None:
             self._tally = _usage.Tally()
-        used = self._tally.used(self._state.request.load) if self._tally.add(response, provider) else None
-        state = self._state
+        state, load = self._state, self._state.request.load
+        used = self._tally.used(load) if self._tally.add(response, provider) else None
+        if used is None and isinstance(load, Mapping) and "seconds" in load:
+            seconds = seconds_in(_usage.unwrap(response))
+            used = None if seconds is None else {**load, "seconds": seconds}
         if used is None:
             state.usage_missing = True
         else:
             state.add_feedback(Feedback(wire.check_load("used", used)), defer=True)
         if self.spend is not None:
             bill = self._bill = self._bill or Bill()
-            state.set_billed(bill.add(response, state.request.load), bill.is_estimate)
-            warn_if_unpriced(self.resource, bill)
+            state.set_bill(bill.add(response, load))
             if self._tally.input:
-                warn_if_input_is_free(self.resource, state.request.load)
+                warn_if_input_is_free(self.resource, load)
         self.check()
         return used
 
@@ -592,6 +600,20 @@ class LeaseRenewer(Generic[E]):
             raise
         finally:
             self.start()
+
+    def expire(self) -> None:
+        """Makes the lease expire at once. That frees its capacity, and its release can still correct the bill."""
+        self.stop()
+        self._state.lost.set()
+        with contextlib.suppress(RuntimeError):  # Without a thread, it expires after its TTL.
+            self._state.runner.in_background(self._shorten)
+
+    def _shorten(self) -> Flow[None]:
+        state = self._state
+        try:
+            yield from grants.extend(state.core, state.id, 1, state.valid_until)
+        except RateQueueError as error:
+            log.debug("lease %s expires after its TTL: %s", state.id, error)
 
     def _left(self) -> float:
         return self._state.valid_until - self._state.core.clock()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 import weakref
-from collections.abc import Coroutine, Mapping
+from collections.abc import Coroutine, Iterator, Mapping
 from contextvars import ContextVar
 from typing import Any, Callable, Optional, TypedDict, Union
 
@@ -55,13 +55,19 @@ def checked(caller: str, options: Mapping[str, Any], shared: bool = True) -> dic
             raise TypeError(f"{caller} got an unexpected keyword argument {name!r}")
     get = options.get
     wire.acquire_request(
-        "r", 1, get("timeout"), get("priority", 5), get("ttl"), None, get("metadata"), get("retry_timeout")
+        "r", 1, get("timeout"), get("priority"), get("ttl"), None, get("metadata"), get("retry_timeout")
     )
     if get("lane") is not None and not callable(options["lane"]):
         wire.check_lane(options["lane"])
     if options.get("on_unavailable") is not None:
         check_on_unavailable(options["on_unavailable"])
     return dict(options)
+
+
+def check_callback(name: str, function: Any) -> None:
+    """Raises :class:`ConfigurationError` unless ``function`` is None, or can be called from any thread."""
+    if function is not None and (not callable(function) or is_coroutine(function)):
+        raise ConfigurationError(f"{name} is {name_of(function)}: expected a function that is not async")
 
 
 def load_of(load: LoadOf, args: Any, kwargs: Any) -> Load:
@@ -81,28 +87,28 @@ def name_of(function: Any) -> str:
 
 def check_sync_function(function: Any) -> None:
     """Raises :class:`ConfigurationError` for a function that the blocking decorator cannot wrap."""
-    _reject_generators(function)
-    if _is_coroutine(function):
+    reject_generators(function, "acquire")
+    if is_coroutine(function):
         raise ConfigurationError(f"{name_of(function)} is async: use limited from ratequeue.aio")
 
 
 def check_async_function(function: Any) -> None:
     """Raises :class:`ConfigurationError` for a function that the asyncio decorator cannot wrap."""
-    _reject_generators(function)
-    if not _is_coroutine(function):
+    reject_generators(function, "acquire")
+    if not is_coroutine(function):
         raise ConfigurationError(f"{name_of(function)} is not a coroutine function: use limited from ratequeue")
 
 
-def _is_coroutine(function: Any) -> bool:
+def is_coroutine(function: Any) -> bool:
     """Returns True for a coroutine function, or an object whose ``__call__`` is one."""
     return any(map(inspect.iscoroutinefunction, _call_targets(function)))
 
 
-def _reject_generators(function: Any) -> None:
-    """Rejects generator functions, whose body would run after the lease is released."""
+def reject_generators(function: Any, remedy: str) -> None:
+    """Rejects generator functions, whose body would run after a decorator has returned."""
     for kind, is_kind in (("a", inspect.isgeneratorfunction), ("an asynchronous", inspect.isasyncgenfunction)):
         if any(map(is_kind, _call_targets(function))):
-            raise ConfigurationError(f"{name_of(function)} is {kind} generator function: use acquire in it instead")
+            raise ConfigurationError(f"{name_of(function)} is {kind} generator function: use {remedy} in it instead")
 
 
 def _call_targets(function: Any) -> tuple[Any, Any]:
@@ -117,18 +123,26 @@ _Current = Optional["weakref.ref[BaseLease[Any]]"]
 _current: ContextVar[_Current] = ContextVar("ratequeue_lease", default=None)
 
 
-def enter(lease: BaseLease[Any]) -> _Current:
-    """Makes a lease current, and returns the previous one."""
-    outer = _current.get()
+def enter(lease: BaseLease[Any]) -> None:
+    """Makes a lease current."""
+    lease._enclosing = _current.get()
     _current.set(weakref.ref(lease))
-    return outer
 
 
-def leave(lease: BaseLease[Any], outer: _Current) -> None:
+def leave(lease: BaseLease[Any]) -> None:
     """Restores the previous lease if this one is current. A block may be left in a different context."""
     now = _current.get()
     if now is not None and now() is lease:
-        _current.set(outer)
+        _current.set(lease._enclosing)
+
+
+def enclosing_leases() -> Iterator[BaseLease[Any]]:
+    """Yields the unreleased leases of the enclosing blocks and decorated functions, innermost first."""
+    reference = _current.get()
+    while reference is not None and (lease := reference()) is not None:
+        if not (lease.released or lease._state.inherited):
+            yield lease
+        reference = lease._enclosing
 
 
 def current_lease() -> BaseLease[Any]:

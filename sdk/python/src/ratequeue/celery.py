@@ -29,6 +29,7 @@ from ._core.wire import Load, Target
 from ._sync.client import Client
 from ._sync.decorator import holding
 from ._sync.functions import acquire
+from ._wrap import context
 from .errors import QueueFull, RateQueueError, Rejected, Unavailable, WaitTimeout
 
 WAITS = "ratequeue-waits"
@@ -41,7 +42,7 @@ class RateQueueTask:
 
     ratequeue_resource: Target = ""
     """The resource to acquire, or a list of resources of which the first to be free is used. ``{lane}`` in a name stands for
-    the task's lane."""
+    the task's lane, and ``{lane=default}`` also accepts a task without one."""
     ratequeue_load: Union[Load, Callable[..., Load]] = 1
     """The load, or a ``staticmethod`` that computes it from the task's arguments."""
     ratequeue_lane: _limited.LaneOf = None
@@ -69,7 +70,8 @@ class RateQueueTask:
         load: _limited.LoadOf = type(self).ratequeue_load
         lane = self.ratequeue_lane if isinstance(self.ratequeue_lane, (str, int, UUID)) else type(self).ratequeue_lane
         options = _limited.options_of({"lane": lane, "timeout": self.ratequeue_timeout, **options}, args, kwargs)
-        resource = _in_lane(self.ratequeue_resource, options["lane"])
+        own_or_enclosing, _, _ = context.completed(context.current.get(), options["lane"], None, None)
+        resource = _in_lane(self.ratequeue_resource, own_or_enclosing)
         ran: list[bool] = []
 
         def run(*args: Any, **kwargs: Any) -> Any:
@@ -121,5 +123,5 @@ def _in_lane(target: Target, lane: Optional[Id]) -> Target:
         return with_lane(target, lane)
     if not (isinstance(target, Sequence) and all(isinstance(name, str) for name in target)):
         return target
-    # "api/{lane}" and "api/default" are the same member for a task without a lane.
+    # "api/{lane=default}" and "api/default" are the same member for a task without a lane.
     return list(dict.fromkeys(with_lane(name, lane) for name in target))

@@ -55,7 +55,8 @@ class _Blocked(RateQueueError):
         self.retry_after = retry_after
         """Estimated seconds until a retry can succeed, or None."""
         self.violated = tuple(violated)
-        """The exhausted limits (``lane:NAME`` for a lane's ceiling), ``pause:CAUSE``, or ``queue`` for earlier waiters."""
+        """The exhausted limits (``lane:NAME`` for a lane's ceiling), ``pause:CAUSE``, ``queue`` for earlier waiters, or
+        ``earmark:NAME`` for a budget's limit whose rest is earmarked."""
 
     @property
     def limits(self) -> Mapping[str, LimitStatus]:
@@ -75,7 +76,10 @@ class Paused(Rejected):
 
 
 class WaitTimeout(_Blocked, TimeoutError):
-    """The lease was not granted in time, because of a limit or an overloaded cluster. Also a ``TimeoutError``."""
+    """The lease was not granted in time, because of a limit, a ``budget``'s earmarks or an overloaded cluster.
+
+    Also a ``TimeoutError``.
+    """
 
 
 class QueueFull(_Blocked):

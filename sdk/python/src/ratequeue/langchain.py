@@ -64,7 +64,8 @@ class RateQueueRateLimiter(BaseRateLimiter):
             return lease is not None
 
     def _acquire(self, client: Any, blocking: bool) -> Any:
-        options = _limited.options_of({**self._options, **context.current.get()}, (), {})
+        options = _limited.options_of(context.merged(self._options, context.current.get()), (), {})
+        options.pop("on_release", None)
         if blocking:
             return client.acquire(self._resource, self._load, **options)
         options = {name: value for name, value in options.items() if name not in ("on_wait", "timeout")}

@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, Callable, Optional
 
 from ._core.responses import LeaseView
-from ._core.wire import AcquireRequest
+from ._core.wire import DEFAULT_LANE, AcquireRequest
 from .errors import QueueFull, RateQueueError, Rejected, WaitTimeout
 
 Granted = Callable[[LeaseView, bool], None]
@@ -42,8 +42,8 @@ def _span(tracer: Any, request: AcquireRequest) -> Iterator[Granted]:
         "ratequeue.priority": request.fields["priority"],
         "ratequeue.load": load,
     }
-    if "lane" in request.fields:
-        attributes["ratequeue.lane"] = request.fields["lane"]
+    if request.lane != DEFAULT_LANE:
+        attributes["ratequeue.lane"] = request.lane
     rejection: Optional[RateQueueError] = None
     with tracer.start_as_current_span("ratequeue.acquire", attributes=attributes) as span:
 

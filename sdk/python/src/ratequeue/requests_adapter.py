@@ -15,6 +15,8 @@ from requests.adapters import HTTPAdapter
 
 from . import _limited
 from ._core.wire import Load
+from ._cost import Cost
+from ._release_info import OnRelease
 from ._sync.client import Client
 from ._wrap import requests_like
 from ._wrap.policy import Policy
@@ -44,16 +46,18 @@ class RateQueueAdapter(HTTPAdapter):
         client: Optional[Client] = None,
         adapter: Optional[dict[str, Any]] = None,
         provider: Optional[str] = None,
+        cost: Optional[Cost] = None,
+        on_release: Optional[OnRelease] = None,
         **options: Unpack[_limited.SharedOptions],
     ) -> None:
         super().__init__(**(adapter or {}))
-        self._policy = Policy("RateQueueAdapter", resource, load, provider, client, options)
+        self._policy = Policy("RateQueueAdapter", resource, load, provider, client, options, cost, on_release)
 
     def send(
         self, request: requests.PreparedRequest, stream: bool = False, *args: Any, **kwargs: Any
     ) -> requests.Response:
-        def send_via(adapter: RateQueueAdapter) -> requests.Response:
-            return super().send(request, stream, *args, **kwargs)
+        def send_via(adapter: RateQueueAdapter, sent: requests.PreparedRequest) -> requests.Response:
+            return super().send(sent, stream, *args, **kwargs)
 
         response = requests_like.send(self._policy, self, request, stream, send_via)
         response.connection = self

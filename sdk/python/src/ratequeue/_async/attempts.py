@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import Any, Optional, Union
 
+from .. import _limited
+from .._core import earmarks, responses
 from .._core.cold_start import Turn
 from .._core.flows import resources
 from .._core.log import warn_once
-from .._core.wire import Load, Members
+from .._core.state import Core
+from .._core.wire import Load, Members, total
 from .._providers.estimates import has_only_provider_quotas
 from .._providers.maximum import reserve
 from .._providers.response import ProviderResponse
-from .._wrap import context, signing
-from .._wrap.policy import Attempt
-from ..errors import AuthError, ConfigurationError, LoadTooLarge, NotFound
+from .._wrap import layers, signing
+from .._wrap.attempt import Attempt
+from ..errors import AuthError, ConfigurationError, LoadTooLarge, NotFound, RateQueueError, Rejected
 from .client import AsyncClient
 from .lease import Lease
 
@@ -24,7 +27,7 @@ RECAPS_MAX = 3
 
 async def acquire(client: AsyncClient, attempt: Attempt) -> Optional[Lease]:
     """Acquires the lease of an attempt. Returns None if the request is sent without one, or already has it."""
-    if context.is_leased(client._core.settings.urls, attempt.resource):
+    if layers.is_leased(client._core.settings.urls, attempt.resource):
         return None
     began, turn = client._core.clock(), Turn()
     try:
@@ -67,16 +70,30 @@ async def acquire_any(
     """Acquires the resource of whichever candidate is free first, and starts that attempt."""
     by_resource = {attempt.resource: attempt for attempt in candidates}
     target = Members(by_resource, whole_pool) if candidates[0].pooled else candidates[0].resource
+    _check_not_held(client, by_resource)
     turn = Turn()
     try:
         reserved = await _load_with_maximum(client, candidates, turn)
-        granted = None if reserved is None else await _acquire_if_possible(client, target, reserved, options)
+        granted = (
+            None if reserved is None else await _acquire_if_possible(client, target, candidates, reserved, options)
+        )
         lease, load = granted or await _acquire_estimate(client, target, candidates, options)
     finally:
         turn.ended = True
     attempt = by_resource[lease.resource]
     attempt.start(client._core, load, lease)
     return attempt, lease
+
+
+def _check_not_held(client: AsyncClient, resources: Container[str]) -> None:
+    """Raises :class:`ConfigurationError` if an enclosing ``acquire`` already pays for one of the resources."""
+    for lease in _limited.enclosing_leases():
+        is_same = lease.resource in resources and set(lease._state.core.settings.urls) & set(client._core.settings.urls)
+        if is_same and lease.spend is not None:
+            raise ConfigurationError(
+                f"{lease.resource}: the request is inside an acquire of the same resource, so it would be billed twice. "
+                "Remove that acquire, because install and wrap take a lease for each request, or acquire another resource."
+            )
 
 
 async def _load_with_maximum(client: AsyncClient, candidates: Sequence[Attempt], turn: Turn) -> Optional[Load]:
@@ -96,12 +113,43 @@ async def _load_with_maximum(client: AsyncClient, candidates: Sequence[Attempt],
     return None if reserved == estimate else reserved
 
 
+async def _acquire_load(
+    client: AsyncClient,
+    target: Union[str, list[str]],
+    candidates: Sequence[Attempt],
+    load: Load,
+    options: Mapping[str, Any],
+) -> Lease:
+    """Acquires a load, and repeats that while only earmarks keep it out of a budget."""
+    core, timeout = client._core, options.get("timeout")
+    fields, began, waited = candidates[0].acquire_fields(core, load), core.clock(), 0.0
+    while True:
+        try:
+            lease = await client.acquire(target, load, **options)._with_fields(fields).open()
+        except Rejected as error:
+            runner = await client._runners.current()
+            await runner.run(earmarks.pause(error, timeout, core.clock() - began))
+            waited = core.clock() - began
+            options = {**options, "timeout": earmarks.time_left(timeout, waited)}
+        except ConfigurationError as error:
+            if error.field == "prices" and fields.get("priced_by") == []:
+                error.args = (f"{error} A background response needs a maximum: set max_output_tokens.",)
+            raise
+        else:
+            lease._state.grant.view.waited += waited
+            return lease
+
+
 async def _acquire_if_possible(
-    client: AsyncClient, target: Union[str, list[str]], load: Load, options: Mapping[str, Any]
+    client: AsyncClient,
+    target: Union[str, list[str]],
+    candidates: Sequence[Attempt],
+    load: Load,
+    options: Mapping[str, Any],
 ) -> Optional[tuple[Lease, Load]]:
     """Acquires a load. Returns None if a lane or a budget could never grant it."""
     try:
-        return await client.acquire(target, load, **options).open(), load
+        return await _acquire_load(client, target, candidates, load, options), load
     except LoadTooLarge:
         return None
 
@@ -114,14 +162,15 @@ async def _acquire_estimate(
     load, recaps = Attempt.largest_load(core, candidates), 0
     while True:
         try:
-            return await client.acquire(target, load, **options).open(), load
-        except LoadTooLarge as error:
-            if (
-                error.budget
-                or recaps == RECAPS_MAX
-                or not (candidates[0].estimated and isinstance(load, dict) and load)
-            ):
+            return await _acquire_load(client, target, candidates, load, options), load
+        except (LoadTooLarge, Rejected) as error:
+            if error.budget and not responses.is_earmarked(getattr(error, "violated", ())):
+                load = _without_precaution(core, candidates, load, error)
+                continue
+            is_estimate = candidates[0].estimated and isinstance(load, dict) and load
+            if not isinstance(error, LoadTooLarge) or recaps == RECAPS_MAX or not is_estimate:
                 raise
+            assert isinstance(load, dict)
             for attempt in candidates:
                 if await client._resource(attempt.resource, fresh=True) is None:
                     attempt.estimates(core).note_rejection(error.cost, error.capacity, load, core.clock())
@@ -132,6 +181,17 @@ async def _acquire_estimate(
             if load != 1 or not candidates[0].needs_empty_load(error):
                 raise
             load = {}
+
+
+def _without_precaution(core: Core, candidates: Sequence[Attempt], load: Load, error: RateQueueError) -> Load:
+    """Returns the load without a maximum that was reserved only because a resource is unknown. Otherwise raises."""
+    is_first = not candidates[0].assumes_no_cap
+    for attempt in candidates:
+        attempt.assumes_no_cap = True
+    lower = Attempt.largest_load(core, candidates)
+    if not (is_first and total(lower) < total(load)):
+        raise error
+    return lower
 
 
 async def receive(

@@ -8,9 +8,11 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from .._runtime.collector import is_collecting
-from .._wrap import context, httpx_like, routes, signing
+from .._wrap import controls, httpx_like, layers, routes, signing
+from .._wrap.attempt import Attempt
 from .._wrap.idle import IdleWatch
-from .._wrap.policy import ERROR_BODY_MAX, Attempt, Policy
+from .._wrap.outgoing import Outgoing
+from .._wrap.policy import ERROR_BODY_MAX, Policy
 from ..errors import RateQueueError
 from . import attempts
 from .client import AsyncClient
@@ -27,22 +29,29 @@ class _LeasedStream:
         self._attempt = attempt
         self._lease = lease
         self._unread = True
-        self._idle = IdleWatch(lease, tee.reader.has_events)
+        self._idle = IdleWatch(lease, tee.reader.has_events, attempt.is_billed and tee.reader.reading)
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         self._unread = False
         self._idle.read_started()
         try:
-            async for part in self._stream:
-                self._tee.feed(part)
+            async for raw in self._stream:
+                part = self._tee.feed(raw)
                 self._attempt.report_early(self._lease)
-                self._idle.read_ended()
-                yield part
-                self._idle.read_started()
+                if self._tee.reader.finished and not self._lease.released:
+                    # Some SDKs stop at [DONE], and never close the response.
+                    await self._lease._release("eof")
+                if part:
+                    self._idle.read_ended()
+                    yield part
+                    self._idle.read_started()
+            rest = self._tee.flush()
         except Exception:
             await self._lease._release("broken")
             raise
         await self._lease._release("eof")
+        if rest:
+            yield rest
 
     async def aclose(self) -> None:
         try:
@@ -68,27 +77,48 @@ class _LeasedStream:
                     break
 
 
+class _ResumedStream:
+    """A response body whose start has already been read."""
+
+    def __init__(self, stream: Any, start: bytes, rest: AsyncIterator[bytes]) -> None:
+        self._stream = stream
+        self._start = start
+        self._rest = rest
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        yield self._start
+        async for part in self._rest:
+            yield part
+
+    async def aclose(self) -> None:
+        await self._stream.aclose()
+
+
 async def send(policy: Policy, transport: Any, request: Any) -> Any:
     """Sends a request through a transport, under the policy's lease and that of any installed URL."""
-    if policy.pooled and (handed := context.handed.get()):
+    if policy.pooled and (handed := layers.handed.get()):
         planned, granted = handed.pop()
-        return await _exchange(policy, planned, granted, transport, request)
+        found = controls.find(request.headers)
+        outgoing = Outgoing(policy, str(request.url), request.headers, found, planned.terms, planned)
+        return await _exchange(policy, outgoing, planned, granted, transport, request)
     streamed = httpx_like.has_streamed_prompt(policy, request)
     if streamed:
         await request.aread()
     try:
-        attempt = httpx_like.attempt(policy, request, streamed)
+        outgoing = httpx_like.plan(policy, request, streamed)
+        attempt = outgoing.attempt
         lease = None if attempt is None else await attempts.acquire(policy.client(AsyncClient, shared), attempt)
     except RateQueueError as error:
         httpx_like.prevent_sdk_retry(error, policy, request)
         raise
     if attempt is not None and lease is not None:
-        return await _exchange(policy, attempt, lease, transport, request)
-    with context.sending(policy):
-        return await _installed(transport, request.url).handle_async_request(request)
+        return await _exchange(policy, outgoing, attempt, lease, transport, request)
+    return await _transmit(outgoing, transport, request)
 
 
-async def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
+async def _exchange(
+    policy: Policy, outgoing: Outgoing, attempt: Attempt, lease: Lease, transport: Any, request: Any
+) -> Any:
     """Sends a request under a lease, which is released when the response ends."""
     client: AsyncClient = policy.client(AsyncClient, shared)
     response, departure = None, httpx_like.Departure(transport, request)
@@ -96,20 +126,23 @@ async def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: A
         sign = signing.signer_of(request) if attempt.has_waited else None
         if sign is not None:
             await sign(request)
-        with context.sending(policy, client._core.settings.urls, attempt.resource), departure:
-            response = await _installed(transport, request.url).handle_async_request(request)
+        with departure:
+            response = await _transmit(outgoing, transport, request)
         if attempt.has_waited and sign is None:
             signing.allow_retry(request, response)
         # httpx scans all headers for each lookup, and a profile makes dozens.
         headers = dict(response.headers.items())
         reader = await attempts.receive(client, attempt, lease, response.status_code, headers)
+        usage_filter = outgoing.usage_filter(response.status_code, headers)
+        tee = httpx_like.Tee(response, reader, usage_filter)
         if not response.is_closed:
             stream = httpx_like.subclass(_LeasedStream, httpx_like.library(request).AsyncByteStream)
-            leased = stream(response.stream, httpx_like.Tee(response, reader), attempt, lease)
-            response.stream = httpx_like.read_ahead(leased)
+            response.stream = httpx_like.read_ahead(stream(response.stream, tee, attempt, lease))
             return response
         # The transport has already read the body, as caches and mock transports do.
-        reader.feed(response.content)
+        content = tee.feed_decoded(response.content)
+        if usage_filter is not None:
+            response._content = content + usage_filter.flush()
     except BaseException as error:
         await lease._release(departure.ending(error))
         if response is not None:
@@ -117,6 +150,36 @@ async def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: A
         raise
     await lease._release("eof")
     return response
+
+
+async def _transmit(outgoing: Outgoing, transport: Any, request: Any) -> Any:
+    """Sends a request with its changes, and again if its response calls for other changes."""
+    while True:
+        changed = httpx_like.changed(request, outgoing.changes())
+        with outgoing.sending():
+            response = await _installed(transport, request.url).handle_async_request(changed)
+        try:
+            size = outgoing.error_bytes(response.status_code)
+            start = await _peek(response, size) if size else b""
+        except BaseException:
+            await response.aclose()
+            raise
+        if not outgoing.repeats(response.status_code, response.headers, start, httpx_like.is_repeatable(request)):
+            return response
+        await response.aclose()
+
+
+async def _peek(response: Any, size: int) -> bytes:
+    """Returns the start of the decoded body, and leaves the whole body to be read."""
+    if response.is_closed:
+        return bytes(response.content)
+    rest, start = response.stream.__aiter__(), b""
+    async for part in rest:
+        if len(start := start + part) >= size:
+            break
+    resumed = httpx_like.subclass(_ResumedStream, httpx_like.library(response).AsyncByteStream)
+    response.stream = resumed(response.stream, start, rest)
+    return httpx_like.decoded_start(response, start, size)
 
 
 class AsyncLeasedTransport:

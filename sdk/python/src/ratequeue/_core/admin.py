@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import date, datetime
 from typing import Any, Optional, Union
 from urllib.parse import quote, urlencode
@@ -12,7 +12,7 @@ from ..errors import ConfigurationError
 from .durations import Duration
 from .names import Id
 from .resource import Amount
-from .wire import Request, check_amount, check_lane, check_name, milliseconds, new_key
+from .wire import Request, check_amount, check_lane, check_name, is_number, milliseconds, new_key
 
 PAGE_SIZE = 1000
 
@@ -105,6 +105,21 @@ def set_usage(name: str, used: Mapping[str, Amount], lane: Optional[Id]) -> Requ
 
 def stats(name: str) -> Request:
     return RESOURCES.get(name, "/stats")
+
+
+def template_stats(name: str, min_utilization: Optional[float], cursor: Optional[str]) -> Request:
+    if min_utilization is not None and not (is_number(min_utilization) and 0 <= min_utilization <= 1):
+        raise ConfigurationError(f"min_utilization is {min_utilization!r}: expected 0 to 1, such as 0.8 for 80 %")
+    minimum = None if min_utilization is None else str(float(min_utilization))
+    return TEMPLATES.get(name, "/stats" + _page_query(cursor, min_utilization=minimum))
+
+
+def joined_stats(pages: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    """Joins the pages of a template's stats. After a failover, a node lists some instances again."""
+    stats = {name: value for name, value in pages[0].items() if name != "next_cursor"}
+    for name in ("fullest", "paused"):
+        stats[name] = list({entry["name"]: entry for page in pages for entry in page.get(name, ())}.values())
+    return stats
 
 
 def leases(name: str, state: Optional[str], cursor: Optional[str], lane: Optional[Id] = None) -> Request:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, Optional, TypedDict, Union, cast
 
@@ -43,7 +43,7 @@ class Feedback:
     retry_after_ms: Optional[int] = None
     observed: Mapping[str, Observation] = field(default_factory=dict)
     billed: Optional[Mapping[str, int]] = None
-    """Only for the release of a lease that has a spend."""
+    """Only for the release of a lease that has a spend, or a function for its cost."""
     recovered: bool = False
     """Only for a release: sends the outcome ``ok`` explicitly, so that a lease that was throttled earlier is billed."""
     counted: Optional[Mapping[str, int]] = None
@@ -51,17 +51,26 @@ class Feedback:
     counted_window_ms: Optional[int] = None
     """The longest window to which ``counted`` applies."""
     estimated: bool = False
-    """Only for a release: the usage is a guess, or prices cannot express it."""
+    """Only for a release: the whole usage is a guess, and so is any fee."""
     unused: bool = False
     """Only for a release: the work never started. The usage and the outcome are then not sent."""
     extended: bool = False
     """With ``unused``: this client may have extended the lease."""
+    estimated_part: Optional[Mapping[str, int]] = None
+    """The units of ``billed`` that are a guess."""
+    spend: Optional[int] = None
+    """Only for a release: the cost in millionths, in place of the price of ``billed``."""
+    estimated_spend: Optional[int] = None
+    paid: Optional[Sequence[str]] = None
+    """Only for a release: another lease has paid for the request, and has charged these budgets."""
 
     def __bool__(self) -> bool:
         return (
             self.used is not None
             or self.outcome != "ok"
             or self.retry_after_ms is not None
+            or self.spend is not None
+            or self.paid is not None
             or bool(self.observed or self.billed or self.recovered or self.counted or self.estimated or self.unused)
         )
 
@@ -80,6 +89,10 @@ class Feedback:
             "counted": self.counted,
             "counted_window_ms": self.counted_window_ms,
             "estimated": self.estimated or None,
+            "estimated_part": self.estimated_part or None,
+            "spend": self.spend,
+            "estimated_spend": self.estimated_spend,
+            "paid": self.paid,
         }
         return {name: value for name, value in fields.items() if value is not None}
 
@@ -94,32 +107,43 @@ class Feedback:
         outcome = max(self.outcome, newer.outcome, key=_BY_SEVERITY.index)
         observed = {**self.observed, **newer.observed}
         charge = newer if newer.counted else self
+        bill = newer if newer.billed or newer.spend is not None else self
         return Feedback(
             used,
             outcome,
             max(delays, default=None),
             observed,
-            newer.billed or self.billed,
+            bill.billed,
             counted=charge.counted,
             counted_window_ms=charge.counted_window_ms,
             estimated=self.estimated or newer.estimated,
             unused=newer.unused,
             extended=newer.extended,
+            estimated_part=bill.estimated_part,
+            spend=bill.spend,
+            estimated_spend=bill.estimated_spend,
+            paid=self.paid if newer.paid is None else newer.paid,
         )
 
     def reduced(self, rejected: Optional[str]) -> Feedback:
         """Drops the field that a server rejected. If it named none: ``observed``, then the outcome, the usage and the bill."""
         if self.unused:
             return Feedback()
-        if rejected == "billed" and self.billed is not None:
-            return replace(self, billed=None)
+        if rejected in ("billed", "estimated_part") and self.billed is not None:
+            return replace(
+                self, billed=None, estimated_part=None, estimated=self.estimated or bool(self.estimated_part)
+            )
+        if rejected in ("spend", "estimated_spend") and self.spend is not None:
+            return replace(self, spend=None, estimated_spend=None, estimated=True)
+        if rejected == "paid" and self.paid is not None:
+            return replace(self, paid=None)
         if self.observed:
             return replace(self, observed={})
         if self.outcome != "ok":
             return replace(self, outcome="ok", retry_after_ms=None, recovered=False)
         if self.used is None:
             return Feedback()
-        return Feedback(billed=self.billed, recovered=self.recovered, estimated=self.estimated)
+        return replace(self, used=None, retry_after_ms=None, counted=None, counted_window_ms=None)
 
     def without_refund(self, load: Load) -> Feedback:
         """Raises a running total to at least ``load``, so that a release that carries it only debits."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import numbers
+import re
 from typing import Optional, Union
 from urllib.parse import quote, unquote
 from uuid import UUID
@@ -12,8 +13,12 @@ from ..errors import ConfigurationError
 Id = Union[str, int, UUID]
 """Any text, an integer or a UUID."""
 
-MODEL, LANE = "{model}", "{lane}"
-"""The placeholders in the resource name of a limited request."""
+_LANE, _MODEL = (re.compile(r"\{" + name + r"(?:=([^{}=]+))?\}") for name in ("lane", "model"))
+"""The placeholders in the resource name of a limited request. Each may have a fallback, as in ``{lane=default}``."""
+LANE_REMEDY = (
+    "Pass lane=, or use `with ratequeue.options(lane=...)`. A thread pool and a blocking FastAPI dependency lose the options: "
+    "submit contextvars.copy_context().run, or use an async dependency."
+)
 
 _PUNCTUATION = "._:@/+=~[]-"
 
@@ -50,10 +55,40 @@ def is_encoded(name: str) -> bool:
 
 
 def with_lane(template: str, lane: Optional[Id]) -> str:
-    """Fills ``{lane}`` as the server does in a budget's name. Call it before ``{model}`` is filled, which may add braces."""
-    return template.replace(LANE, "default" if lane is None else encode("lane", lane)) if LANE in template else template
+    """Fills ``{lane}`` as the server does in a budget's name. Call it before :func:`with_model`, which may add braces.
+
+    Raises :class:`ConfigurationError` if there is neither a lane nor a fallback.
+    """
+
+    def value(placeholder: re.Match[str]) -> str:
+        if lane is not None:
+            return encode("lane", lane)
+        if placeholder[1] is not None:
+            return placeholder[1]
+        error = ConfigurationError(
+            f"{template}: the request has no lane. {LANE_REMEDY} For work without a tenant, write {{lane=default}}."
+        )
+        error.field = "lane"
+        raise error
+
+    return _LANE.sub(value, template)
+
+
+def has_model(template: str) -> bool:
+    return _MODEL.search(template) is not None
+
+
+def needs_model(template: str) -> bool:
+    """Returns True if a name has ``{model}`` without a fallback."""
+    return "{model}" in template
+
+
+def with_model(template: str, model: Optional[str]) -> str:
+    return _MODEL.sub(lambda placeholder: model or placeholder[1] or placeholder[0], template)
 
 
 def example_of(template: str) -> str:
     """Returns a name that a template can give, for validation. A value that is not text stays unchanged."""
-    return with_lane(template, "lane").replace(MODEL, "model") if isinstance(template, str) else template
+    if not isinstance(template, str):
+        return template
+    return with_model(with_lane(template.replace("{lane}", "lane"), None).replace("{model}", "model"), None)

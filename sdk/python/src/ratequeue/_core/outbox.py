@@ -114,6 +114,7 @@ class Outbox:
         )
         level = logging.WARNING if lease.is_billed else logging.DEBUG
         log.log(level, message, lease_id, lease.resource, entry.lane, lease.spend, report, reason)
+        lease.settle({})
         return True
 
 

@@ -126,7 +126,9 @@ class InheritingSettings(TypedDict, total=False):
     feedback: FeedbackSettings
     lanes: Mapping[str, LaneSettings]
     budgets: Sequence[str]
-    """The resources that each grant also charges, such as ``"tenant:{lane}"`` or ``"user:{metadata.user}"``."""
+    """The resources that each grant also charges, such as ``"tenant:{lane}"`` or ``"member:{lane}:{metadata.user}"``.
+    A request without that lane or metadata is rejected, unless the placeholder has a fallback, as in ``{lane=default}``.
+    """
     shadow_budgets: Sequence[str]
     """Budgets that are charged, but reject nothing. Both lists together have at most 4 entries."""
     prices: Mapping[str, Amount]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any, Optional
+from dataclasses import dataclass, field
+from typing import Any, Callable, Optional
 
 from ..errors import (
     AuthError,
@@ -21,6 +21,7 @@ from ..errors import (
     Unavailable,
     WaitTimeout,
 )
+from .names import LANE_REMEDY
 from .wire import DURATION_MS_MAX, FEATURE_NOT_ENABLED, Response, is_number, not_a_node
 
 OVERLOADED = "too-many-requests"
@@ -65,10 +66,24 @@ class LeaseView:
     """Replaced by the final spend after the release."""
     ratelimit: object = None
     """The unparsed ``RateLimit`` header."""
+    ratelimit_policy: object = None
+    observers: list[Callable[[Mapping[str, Any]], None]] = field(default_factory=list, compare=False, repr=False)
+    """Functions that wait for the result of the release."""
 
     @property
     def is_billed(self) -> bool:
         return self.spend is not None or bool(self.budgets)
+
+    def settle(self, response: Mapping[str, Any]) -> None:
+        """Records the body of the response to the release, which is empty if that has failed for good."""
+        if isinstance(response.get("spend"), int):
+            self.spend = response["spend"]
+        while self.observers:
+            try:
+                observer = self.observers.pop()
+            except IndexError:  # Another thread has repeated the release.
+                return
+            observer(response)
 
 
 def lease(response: Response) -> LeaseView:
@@ -96,20 +111,15 @@ def lease(response: Response) -> LeaseView:
             over_budget=body.get("over_budget") or (),
             spend=body.get("spend"),
             ratelimit=_ratelimit(response, body),
+            ratelimit_policy=body.get("ratelimit_policy") or response.headers.get("ratelimit-policy"),
         )
     except (KeyError, TypeError, AttributeError) as error:
         raise not_a_node(response) from error
 
 
-def release_state(response: Response) -> Optional[str]:
-    """Returns the final state of a released lease, or None if the response has none."""
-    return _text(_object(response).get("state"))
-
-
-def final_spend(response: Response, default: int) -> int:
-    """Returns the spend in the response to a release."""
-    spend = _object(response).get("spend")
-    return spend if isinstance(spend, int) else default
+def released(response: Response) -> dict[str, Any]:
+    """Returns the body of the response to a release, which is empty if it is invalid."""
+    return _object(response)
 
 
 def batch_items(response: Response, count: int) -> Optional[list[Response]]:
@@ -194,6 +204,10 @@ _BUDGET_DETAILS = {
     "retry_after.",
     "paused": "The budget {} is paused. A request never waits for a budget: resume it with client.resources.resume.",
 }
+_EARMARK_DETAIL = (
+    "The rest of the budget {} is earmarked for requests that are still running. Set a timeout to wait for them, "
+    "or try again."
+)
 _EARLY_DETAILS = {
     "limit-exceeded": "The load cannot be granted within the wait that timeout and queue.max_wait_ms allow. Try again after "
     "retry_after.",
@@ -256,7 +270,11 @@ def _from_problem(response: Response, problem: Mapping[str, Any], budget: Option
     prefix = f"{problem['resource']}: " if problem.get("resource") else ""
     violated = tuple(problem.get("violated") or ())
     detail = _BUDGET_DETAILS.get(code, "").format(budget) if budget else _detail(code, violated)
+    if is_earmarked(violated):
+        detail = _EARMARK_DETAIL.format(budget)
     text = f"{prefix}{detail or problem.get('detail') or problem.get('title') or code}"
+    if budget and problem.get("field") == "lane":
+        text = f"{text} {LANE_REMEDY}"
     if violated and code != "paused":
         text = f"{text} Blocked by: {', '.join(violated)}."
 
@@ -275,6 +293,11 @@ def _from_problem(response: Response, problem: Mapping[str, Any], budget: Option
         blocked._ratelimit = _ratelimit(response, problem)
         return blocked
     return _BY_CODE.get(code, AuthError if status in (401, 403) else ConfigurationError)(message, **common)
+
+
+def is_earmarked(violated: Sequence[str]) -> bool:
+    """Returns True if only the earmarks of other leases have blocked an acquire."""
+    return bool(violated) and all(name.startswith("earmark:") for name in violated)
 
 
 def _detail(code: str, violated: tuple[str, ...]) -> Optional[str]:

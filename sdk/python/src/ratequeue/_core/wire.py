@@ -38,10 +38,12 @@ FEATURE_NOT_ENABLED = "feature-not-enabled"
 """Error code for a field that the cluster does not accept until all its nodes are upgraded."""
 LOAD_MAX = 2**53
 DIMENSIONS_MAX = 16
+DIMENSION_LENGTH_MAX = 32
 METADATA_MAX = 16
 POOL_MAX = 16
 LANE_MAX = 128
 DEFAULT_LANE = "default"
+DEFAULT_PRIORITY = 5
 DURATION_MS_MAX = 31 * 24 * 3600 * 1000
 ACQUIRE_BATCH = "/v1/acquire:batch"
 RELEASE_BATCH = "/v1/release:batch"
@@ -183,7 +185,7 @@ class AcquireRequest:
     @property
     def queue(self) -> tuple[Any, ...]:
         """Identifies the acquires that the server grants in the order of their arrival."""
-        return self.resources, self.fields["priority"], self.fields.get("lane")
+        return self.resources, self.fields["priority"], self.lane
 
     @property
     def item(self) -> str:
@@ -229,7 +231,7 @@ def acquire_request(
     resource: Target,
     load: Load,
     timeout: Optional[Duration],
-    priority: int,
+    priority: Optional[int],
     ttl: Optional[Duration],
     key: Optional[str],
     metadata: Optional[Mapping[str, str]],
@@ -239,15 +241,16 @@ def acquire_request(
     """Validates the arguments of an acquire. Raises :class:`ConfigurationError` that names the invalid one."""
     resources = check_target(resource)
     wait_ms = DURATION_MS_MAX if timeout is None else milliseconds("timeout", timeout, 0)
+    priority = DEFAULT_PRIORITY if priority is None else priority
     if not is_integer(priority, 0, 9):
         raise ConfigurationError(f"priority is {priority!r}: expected an integer from 0 (first) to 9 (last)")
     fields: dict[str, Any] = {"load": check_load("load", load), "wait_ms": wait_ms, "priority": int(priority)}
-    if lane is not None and (lane_name := check_lane(lane)) != DEFAULT_LANE:
-        fields["lane"] = lane_name
+    if lane is not None:
+        fields["lane"] = check_lane(lane)
     if ttl is not None:
         fields["ttl_ms"] = milliseconds("ttl", ttl, 1)
     if metadata:
-        fields["metadata"] = _check_metadata(metadata)
+        fields["metadata"] = check_metadata(metadata)
     if key is not None and not (isinstance(key, str) and _KEY.match(key)):
         raise ConfigurationError("idempotency_key: expected 1 to 128 visible ASCII characters")
     retry_seconds = None if retry_timeout is None else check_retry_timeout(retry_timeout)
@@ -286,7 +289,7 @@ def check_lane(lane: Id) -> str:
     return name
 
 
-def _check_metadata(metadata: Mapping[str, str]) -> dict[str, str]:
+def check_metadata(metadata: Mapping[str, str]) -> dict[str, str]:
     pairs = dict(metadata) if isinstance(metadata, Mapping) else {}
     strings = all(isinstance(text, str) for pair in pairs.items() for text in pair)
     if not strings or not 1 <= len(pairs) <= METADATA_MAX:

@@ -45,8 +45,10 @@ class Estimates:
 
     def __init__(self) -> None:
         self._classes: dict[_Class, tuple[_Series, _Series]] = {}
-        self._lanes: OrderedDict[tuple[str, _Class], _Series] = OrderedDict()
-        """The input series of each lane, which keep one tenant's long conversations out of another's bill."""
+        self._lanes: OrderedDict[tuple[str, _Class], tuple[_Series, _Series]] = OrderedDict()
+        """The series of each lane, which keep one tenant's long conversations out of another's bill."""
+        self.rejects_stream_options = False
+        """True once the provider has served a stream only without the request for its usage."""
         self.cold_start = ColdStart()
         self._identified = False
         self._counts_maximum: Optional[bool] = None
@@ -59,8 +61,14 @@ class Estimates:
         """Returns the counted input per thousand measured tokens, and the output, of the request's class."""
         key = _class_of(request)
         if key not in self._classes:
-            self._classes[key] = (_input_series(request), _Series(data()["estimate"]["initial_output"]))
+            self._classes[key] = _first_series(request)
         return self._classes[key]
+
+    def _series_in(self, lane: Optional[str], request: ProviderRequest) -> tuple[_Series, _Series]:
+        """Returns the series of a lane. ``lane`` is None for a lease without a bill, which has those of the class."""
+        if lane is None:
+            return self._series(request)
+        return self._lanes.get((lane, _class_of(request))) or _first_series(request)
 
     def load(self, request: ProviderRequest, view: Optional[View]) -> Tokens:
         """Returns the uncapped load of a request with a prompt. ``view`` is the resource, if it is known."""
@@ -72,32 +80,34 @@ class Estimates:
         return {"input": -(-prompt.measured * permille // 1000), "output": max(expected, self._reserved(request, view))}
 
     def guess_input(self, request: ProviderRequest, lane: Optional[str]) -> int:
-        """Returns the input to report for a response that has none. ``lane`` is None if the lease has no bill."""
-        own = self._series(request)[0] if lane is None else self._lanes.get((lane, _class_of(request)))
-        series = own or _input_series(request)
-        return -(-request.prompt.measured * series.level() // 1000)
+        """Returns the input to report for a response that has none."""
+        return -(-request.prompt.measured * self._series_in(lane, request)[0].level() // 1000)
 
-    def guess_output(self, request: ProviderRequest, text: int) -> int:
+    def usual_output(self, request: ProviderRequest, lane: Optional[str]) -> int:
+        return self._series_in(lane, request)[1].level()
+
+    def guess_output(self, request: ProviderRequest, lane: Optional[str], text: int) -> int:
         """Returns the output to bill for an unfinished response, of which ``text`` tokens have passed."""
-        output = max(text, self._series(request)[1].level())
+        output = max(text, self.usual_output(request, lane))
         return min(output, request.prompt.maximum or output)
 
     def learn(
         self, request: ProviderRequest, counted: Optional[int], output: Optional[int], lane: Optional[str] = None
     ) -> None:
         sample_max, measured = data()["estimate"]["sample_max"], request.prompt.measured
-        inputs, outputs = self._series(request)
-        if counted is not None and measured:
-            permille = 1000 * min(counted, sample_max) // measured
-            inputs.add(permille)
-            if lane is not None:
-                key = (lane, _class_of(request))
-                series = self._lanes[key] = self._lanes.pop(key, _input_series(request))
-                series.add(permille)
-                if len(self._lanes) > data()["estimate"]["lane_series_max"]:
-                    self._lanes.popitem(last=False)
-        if output is not None:
-            outputs.add(min(output, sample_max))
+        series = [self._series(request)]
+        if lane is not None and (counted, output) != (None, None):
+            key = (lane, _class_of(request))
+            own = self._lanes.pop(key, None) or _first_series(request)
+            self._lanes[key] = own
+            series.append(own)
+            if len(self._lanes) > data()["estimate"]["lane_series_max"]:
+                self._lanes.popitem(last=False)
+        for inputs, outputs in series:
+            if counted is not None and measured:
+                inputs.add(1000 * min(counted, sample_max) // measured)
+            if output is not None:
+                outputs.add(min(output, sample_max))
 
     def identify(self, request: ProviderRequest, headers: Mapping[str, str]) -> bool:
         """Returns True if the server is the profile's own provider, and not merely compatible with it."""
@@ -125,7 +135,7 @@ class Estimates:
         reserves = self._counts_maximum
         if reserves is None and request.reservation and self.identify(request, {}):
             is_assumed = self._has_run_out or not request.reservation.get("doubtful")
-            reserves = is_assumed or _needs_protection(view, request.prompt.maximum or 0)
+            reserves = is_assumed or view is None or small_cap(view, request.prompt.maximum or 0) is not None
         return request.reserved_output(request.prompt.measured) if reserves else 0
 
     def charges_on_arrival(self, request: ProviderRequest) -> bool:
@@ -157,8 +167,10 @@ def _class_of(request: ProviderRequest) -> _Class:
     return request.generates, prompt.cached, prompt.hidden_input, size
 
 
-def _input_series(request: ProviderRequest) -> _Series:
-    return _Series(data()["estimate"]["initial_cached_permille" if request.prompt.cached else "initial_permille"])
+def _first_series(request: ProviderRequest) -> tuple[_Series, _Series]:
+    rules = data()["estimate"]
+    permille = rules["initial_cached_permille" if request.prompt.cached else "initial_permille"]
+    return _Series(permille), _Series(rules["initial_output"])
 
 
 def is_billed(view: Optional[View]) -> bool:
@@ -178,11 +190,6 @@ def has_only_provider_quotas(view: Optional[View]) -> bool:
     return all(
         it.get("kind") == "rate" and name in ("rpm", "tpm", "itpm", "otpm") for name, it in view["limits"].items()
     )
-
-
-def _needs_protection(view: Optional[View], maximum: int) -> bool:
-    """Returns True if the resource may have a budget or a cap that its first requests could overrun."""
-    return view is None or bool(view.get("budgets") or view.get("shadow_budgets") or small_cap(view, maximum))
 
 
 def _mirrors_provider(view: View) -> bool:

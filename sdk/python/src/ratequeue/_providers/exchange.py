@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Optional
 
-from .._billing import NOTHING, USAGE_HINT, Billed, has_input, warn_if_input_is_free, warn_if_unpriced
+from .._billing import NOTHING, USAGE_HINT, Items, has_input, is_billed_by_tokens, warn_if_input_is_free
 from .._core.feedback import Ending, Feedback, Observation, Outcome
 from .._core.limits import View
 from .._core.log import warn_once
 from .._core.wire import Load, total
 from .._usage import Tally
-from . import caps, quotas, rejections, times
+from . import bills, caps, quotas, rejections, times, work
 from .estimates import Estimates, needs_usage
 from .maximum import long_token_quota
 from .profiles import COUNT_MAX, data
@@ -25,7 +25,8 @@ class Exchange:
     """One HTTP attempt under a lease of ``resource``.
 
     ``estimated`` is False if the user gave the load, and ``priced`` is True if the lease has a spend. ``billed_lane`` is
-    the lane of a lease that has a spend or budgets.
+    the lane of a lease that has a spend or budgets. With ``has_cost``, the application prices the request, so the usage is read
+    whatever the load.
     """
 
     def __init__(
@@ -37,6 +38,7 @@ class Exchange:
         estimated: bool,
         priced: bool = False,
         billed_lane: Optional[str] = None,
+        has_cost: bool = False,
     ) -> None:
         self._billed_lane = billed_lane
         self._request = request
@@ -49,8 +51,11 @@ class Exchange:
         self._counts_requests = load == 1 and bool(request.format)
         # A load of tokens that the user gave for prompts must not be the price of any other request.
         self._bills_tokens = priced and not estimated and isinstance(load, Mapping) and has_input(load)
-        reads_usage = request.has_prompt or estimated or self._bills_tokens
+        bills_seconds = priced and isinstance(load, Mapping) and "seconds" in load
+        reads_usage = request.has_prompt or estimated or self._bills_tokens or bills_seconds
         self._counts_tokens = not self._counts_requests and reads_usage and request.may_have_usage
+        self.reads_usage = self._counts_tokens or (has_cost and request.may_have_usage)
+        self._items: Optional[Items] = None
         self.view: Optional[View] = None
         """The resource, if it is known."""
         self.response: Optional[ProviderResponse] = None
@@ -69,7 +74,7 @@ class Exchange:
         self._head_quotas = self._quotas
         if self._estimated and request.reservation:
             self._estimates.check_reservation(request, status, self._quotas)
-        self.response = ProviderResponse(request, status, headers, self._counts_tokens, self._priced)
+        self.response = ProviderResponse(request, status, headers, self.reads_usage, self._priced)
         return self.response
 
     @property
@@ -114,22 +119,52 @@ class Exchange:
 
     def finish(self, ending: Ending) -> Feedback:
         """Returns the feedback for the release, and learns from the usage."""
-        feedback, request, response = self._reported(ending), self._request, self.response
-        if self._is_usage_known(ending, feedback.outcome):
-            is_unpriced = response is not None and response.bill is not None and response.bill.unpriced
-            return replace(feedback, estimated=True) if is_unpriced else feedback
+        feedback, guess = self._reported(ending), None
+        if not self._is_usage_known(ending, feedback.outcome):
+            feedback = replace(feedback, estimated=True)
+            if self._needs_guess():
+                # The load may be a reservation. The limits keep it, as the provider does, but it must not become the usage.
+                assert not isinstance(self._load, int)
+                assert not isinstance(feedback.used, int)
+                guess, charge = self._guess(), {**self._load, **(feedback.used or {})}
+                feedback = replace(
+                    feedback, used=guess, counted=feedback.counted or (None if charge == guess else charge)
+                )
+        return self._with_bill(feedback, ending, guess) if self._priced else feedback
 
-        feedback, load, lane = replace(feedback, estimated=True), self._load, self._billed_lane
-        is_recorded = lane is not None or bool(self.view and self.view.get("usage_days"))
+    def _needs_guess(self) -> bool:
+        request = self._request
+        is_recorded = self._billed_lane is not None or bool(self.view and self.view.get("usage_days"))
         if not (is_recorded and self._estimated and request.has_prompt):
-            return feedback
-        if request.prompt.background and request.prompt.maximum:
-            return feedback
-        # The load may be a reservation. The limits keep it, as the provider does, but it must not become the usage.
-        assert not isinstance(load, int)
-        assert not isinstance(feedback.used, int)
-        guess, charge = self._guess(lane), {**load, **(feedback.used or {})}
-        return replace(feedback, used=guess, counted=feedback.counted or (None if charge == guess else charge))
+            return False
+        return not (request.prompt.background and request.prompt.maximum)
+
+    def _with_bill(self, feedback: Feedback, ending: Ending, guess: Optional[caps.Tokens]) -> Feedback:
+        request, response, load = self._request, self.response, self._load
+        if response is None and ending == "unsent":
+            return replace(feedback, billed=NOTHING, spend=0)
+        is_refused = response is not None and (response.status >= 300 or _was_rejected(response, feedback.outcome))
+        if is_refused or (self._bills_tokens and request.is_free):
+            self._items = Items({})
+            return replace(feedback, billed=NOTHING)
+        if response is not None and feedback.outcome == "ok":
+            repeated = bills.repeated_load(request, response, load, self._estimated)
+            feedback = feedback if repeated is None else replace(feedback, used=repeated)
+        self._items = bills.of_exchange(request, response, load, self._estimated, guess) if request.format else None
+        return feedback if self._items is None else self._items.added_to(feedback, response is not None)
+
+    def items_for_cost(self, feedback: Feedback) -> Optional[Items]:
+        """Returns the units that the application prices after :meth:`finish`, or None if the request was not served."""
+        request, response, load = self._request, self.response, self._load
+        if feedback.spend is not None or (response is not None and response.status >= 300):
+            return None
+        if self._items is not None:
+            return self._items
+        has_units = request.has_prompt or (response is not None and (response.has_counts or work.unit(request)))
+        if is_billed_by_tokens(load) or not has_units:
+            return bills.of_load(load, feedback.used)
+        is_unknown = request.has_prompt and not (response is not None and response.has_final_usage)
+        return bills.complete(request, response, load, self._guess() if is_unknown else None)
 
     def _is_usage_known(self, ending: Ending, outcome: Outcome) -> bool:
         response = self.response
@@ -141,16 +176,16 @@ class Exchange:
             return ending == "unsent"
         return response.status >= 300 or _was_rejected(response, outcome) or response.has_final_usage
 
-    def _guess(self, lane: Optional[str]) -> caps.Tokens:
+    def _guess(self) -> caps.Tokens:
         """Returns the most likely usage of a prompt, where the provider has not reported all of it."""
-        request, response = self._request, self.response
+        request, response, lane = self._request, self.response, self._billed_lane
         usage, text = (Tally(), 0) if response is None else (response.usage, response.text)
         if not request.generates:
             output = 0
         elif response and (response.has_counts or response.error is not None or (response.finished and text)):
             output = (usage.output or 0) + text
         else:
-            output = self._estimates.guess_output(request, text)
+            output = self._estimates.guess_output(request, lane, text)
         prompt = self._estimates.guess_input(request, lane) if usage.input is None else usage.input
         return {"input": prompt, "output": output}
 
@@ -158,8 +193,7 @@ class Exchange:
         """Returns the feedback that the response itself gives."""
         response = self.response
         if response is None:
-            billed = NOTHING if self._priced and ending == "unsent" else None
-            return Feedback(self._used(Tally(0, 0) if ending == "unsent" else Tally()), "failed", billed=billed)
+            return Feedback(self._used(Tally(0, 0) if ending == "unsent" else Tally()), "failed")
 
         response.finish(eof=ending == "eof")
         status, error = response.status, response.error
@@ -185,49 +219,23 @@ class Exchange:
         if outcome == "ok" and self._estimated and self._request.has_prompt:
             self._estimates.learn(self._request, response.usage.input, _final_output(response), self._billed_lane)
         exhausted = quotas.in_error(error) if status == 429 else ()
-        keeps_load = self._priced and outcome == "ok" and not self._estimated and self._lacks_usage(response)
+        keeps_load = self._priced and outcome == "ok" and not self._estimated and response.lacks_usage
         observed = self._observed([*exhausted, *self._quotas])
-        billed = self._billed(response, keeps_load)
-        feedback = Feedback(used, outcome, delay_ms, observed, billed, counted=counted, counted_window_ms=window_ms)
+        feedback = Feedback(used, outcome, delay_ms, observed, counted=counted, counted_window_ms=window_ms)
         # The text omits hidden reasoning, so it must not lower a load that the user gave as an upper bound.
         return feedback.without_refund(self._load) if keeps_load else feedback
 
-    def warn_about_bill(self, spend: Optional[int]) -> None:
-        """Warns if a successful exchange, whose lease was granted for ``spend``, may cost more than it is billed."""
-        request, response, resource = self._request, self.response, self._resource
+    def warn_about_bill(self) -> None:
+        """Warns if a successful exchange may cost more than it is billed."""
+        response, resource = self.response, self._resource
         if response is None or response.status >= 300:
             return
-        if self._priced and request.has_prompt:
+        if self._priced and self._request.has_prompt:
             warn_if_input_is_free(resource, self._load)
-        warn_if_unpriced(resource, response.bill)
-        if self._lacks_usage(response):
+        if response.lacks_usage:
             message = "a response for %s has no usage, so its %s is an estimate. %s"
             amount = "spend" if self._priced else "charge to budgets"
             warn_once(("estimated spend", resource), message, resource, amount, USAGE_HINT)
-        elif (
-            spend == 0
-            and request.may_have_usage
-            and not (request.has_prompt or total(self._load) or response.has_counts)
-        ):
-            message = "a request without tokens is billed nothing on %s. If the provider charges for it, %s"
-            warn_once(("no spend", resource), message, resource, "pass load= or set the price 'one'")
-
-    def _lacks_usage(self, response: ProviderResponse) -> bool:
-        """Returns True if the response to a prompt has finished without the provider's count."""
-        reported = response.usage.output if self._request.generates else response.usage.input
-        return self._request.has_prompt and response.finished and reported is None
-
-    def _billed(self, response: ProviderResponse, keeps_load: bool) -> Optional[Billed]:
-        request, load, bill = self._request, self._load, response.bill
-        if (self._priced and response.status >= 300) or (self._bills_tokens and request.is_free):
-            return NOTHING
-        if bill is None or isinstance(load, int) or self._keeps_given_load(response.usage):
-            return None
-        is_pending = request.has_prompt and response.error is None and response.usage.output is None
-        if is_pending and request.prompt.background and request.prompt.maximum:
-            bill.assume(load, max(request.prompt.maximum, response.text))
-            return bill.billed(load, 0)
-        return None if keeps_load and load else bill.billed(load, response.text)
 
     def _charge(self, response: ProviderResponse, outcome: Outcome) -> Tally:
         """Returns the tokens that the request has used. Unknown parts keep their charge."""

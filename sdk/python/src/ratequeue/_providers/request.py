@@ -40,7 +40,8 @@ class ProviderRequest:
     """A request as its provider sees it. The body is parsed only when it is needed.
 
     ``form_model`` is the model of a multipart form whose ``body`` is not available. ``encoding`` is the body's
-    ``Content-Encoding``, and ``streamed`` is True if the application gave the body as a stream.
+    ``Content-Encoding``, and ``streamed`` is True if the application gave the body as a stream. ``length`` is its
+    ``Content-Length``.
     """
 
     def __init__(
@@ -52,6 +53,7 @@ class ProviderRequest:
         form_model: Optional[str] = None,
         encoding: str = "",
         streamed: bool = False,
+        length: str = "",
     ) -> None:
         parts = urlsplit(url)
         self.profile = profile
@@ -60,13 +62,14 @@ class ProviderRequest:
         self.method = method
         self._post = method == "POST"
         self._path = unquote(parts.path)
-        self._raw = body
-        self._encoding = encoding.strip().lower()
+        self.raw = body
+        self._length = length
+        self.encoding = encoding.strip().lower()
         self._streamed = streamed
         self._form_model = form_model
-        self.generates = self._is(self.format.get("generate", ()))
-        self.has_prompt = self.generates or self._is(self.format.get("embed", ()))
-        self.may_have_usage = self._post and bool(self.format) and not self._is(data()["usage"]["not_after"])
+        self.generates = self.is_post_to(self.format.get("generate", ()))
+        self.has_prompt = self.generates or self.is_post_to(self.format.get("embed", ()))
+        self.may_have_usage = self._post and bool(self.format) and not self.is_post_to(data()["usage"]["not_after"])
 
     def at(self, profile: Profile, url: str, own_model: bool = False) -> ProviderRequest:
         """Returns this request, which :attr:`has_prompt`, for another deployment of the same API."""
@@ -77,23 +80,41 @@ class ProviderRequest:
             other.model = self._model_at(unquote(urlsplit(url).path)) or self.model
         return other
 
-    def _is(self, suffixes: Iterable[str]) -> bool:
+    def is_post_to(self, suffixes: Iterable[str]) -> bool:
         return self._post and self._path.endswith(tuple(suffixes))
 
     @property
     def is_free(self) -> bool:
         """True if the provider bills no tokens for the request."""
-        return bool(self.format) and (not self._post or self._is(data()["billing"]["free_after"]))
+        return bool(self.format) and (not self._post or self.is_post_to(data()["billing"]["free_after"]))
 
     @property
     def is_limited_separately(self) -> bool:
         """True if the request does not count against its model's quotas."""
-        return self._is(self.profile.get("limited_separately", ()))
+        return self.is_post_to(self.profile.get("limited_separately", ()))
 
     @property
     def reservation(self) -> Optional[Mapping[str, Any]]:
         """The profile's rule for reserving the maximum output at this endpoint."""
-        return next((rule for rule in self.profile.get("reserves", ()) if self._is([rule["path"]])), None)
+        return next((rule for rule in self.profile.get("reserves", ()) if self.is_post_to([rule["path"]])), None)
+
+    @property
+    def size(self) -> Optional[int]:
+        """The bytes of the body, if they are known."""
+        return len(self.raw) or (int(self._length) if re.fullmatch("[0-9]{1,15}", self._length) else None)
+
+    @functools.cached_property
+    def work(self) -> Optional[Mapping[str, Any]]:
+        """The rule for a paid request whose load does not show its cost, such as speech or a batch."""
+        for rule in data()["billing"]["work"]:
+            if self.is_post_to(rule["paths"]) and rule.get("model", "") in (self.model.name if self.model else ""):
+                return dict(rule)
+        return {"priced_by": []} if self.generates and self.prompt.background and not self.prompt.maximum else None
+
+    @property
+    def model_or_stand_in(self) -> Optional[Model]:
+        """The model, or the name under which paid work without one takes its lease."""
+        return self.model or (Model(data()["billing"]["unknown_model"], optional=True) if self.work else None)
 
     def reserved_output(self, prompt: int) -> int:
         """Returns the output that :attr:`reservation` charges beside a prompt of this many tokens."""
@@ -104,10 +125,10 @@ class ProviderRequest:
 
     @functools.cached_property
     def _body(self) -> bytes:
-        return (self._encoding and decompress(self._raw, self._encoding)) or self._raw
+        return (self.encoding and decompress(self.raw, self.encoding)) or self.raw
 
     @functools.cached_property
-    def _json(self) -> Optional[dict[str, Any]]:
+    def json(self) -> Optional[dict[str, Any]]:
         parsed = parse(self._body)
         return parsed if isinstance(parsed, dict) else None
 
@@ -126,8 +147,8 @@ class ProviderRequest:
             return Model(field[1].decode(errors="replace"), optional=True)
         if self._form_model:
             return Model(self._form_model, optional=True)
-        name = (self._json or {}).get("model")
-        optional = skipped or self._streamed or self._body is not self._raw
+        name = (self.json or {}).get("model")
+        optional = skipped or self._streamed or self._body is not self.raw
         if name and isinstance(name, str):
             return Model(name, optional)
         return Model(name, optional=True) if (name := bedrock.model_in(path)) else None
@@ -135,7 +156,7 @@ class ProviderRequest:
     @functools.cached_property
     def prompt(self) -> Prompt:
         """Measures a request that :attr:`has_prompt`."""
-        body = self._json
+        body = self.json
         if body is None:
             warn_once("request body", "cannot parse a request body as JSON, so its load is estimated from its length")
             return Prompt(tokens(len(self._body)), None, cached=False, hidden_input=False)

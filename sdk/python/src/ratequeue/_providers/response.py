@@ -20,6 +20,7 @@ TAIL = 64 << 10
 """Bytes at the end of a larger one that are searched for its usage."""
 BATCH_BYTES = 32 << 10
 """Bytes of a stream that are parsed together, which is several times as fast. Only the first event is needed at once."""
+_DONE = (b"[DONE]\n", b"[DONE]\n\n", b"[DONE]\r\n", b"[DONE]\r\n\r\n")
 _USAGE = re.compile(r'"(usage|usageMetadata)"\s*:\s*(?={)')
 
 
@@ -34,7 +35,9 @@ class ProviderResponse:
         self.headers = headers
         content_type = headers.get("content-type", "").lower()
         self._is_framed = bedrock.STREAM_TYPE in content_type
-        events = self.has_events = self._is_framed or "text/event-stream" in content_type
+        has_lines = any(kind in content_type for kind in data()["usage"]["json_lines"])
+        self._event_prefix = b"" if has_lines else b"data:"
+        events = self.has_events = self._is_framed or has_lines or "text/event-stream" in content_type
         readable = request.has_prompt or (request.may_have_usage and (events or "json" in content_type))
         has_usage = wants_usage and readable and 200 <= status < 300
         self.is_stream = has_usage and events
@@ -49,6 +52,7 @@ class ProviderResponse:
         self.started = False
         """True after the first event."""
         self.finished = False
+        """True after ``[DONE]``, or the end of the body."""
         self._buffer = bytearray()
         self._is_clipped = False
         self._text_bytes = 0
@@ -75,12 +79,18 @@ class ProviderResponse:
         has_ended = not self.is_stream or self._is_output_final or (self.finished and self.error is None)
         return self.usage.output is not None and has_ended
 
+    @property
+    def lacks_usage(self) -> bool:
+        """True if the response to a prompt has finished without an error, and without the provider's count."""
+        reported = self.usage.output if self._request.generates else self.usage.input
+        return self._request.has_prompt and self.finished and self.error is None and reported is None
+
     def feed(self, chunk: bytes) -> None:
         """Takes the next part of the decoded body."""
         if not self.reading:
             return
         self._buffer += chunk
-        if self.started and len(self._buffer) < BATCH_BYTES:
+        if self.started and len(self._buffer) < BATCH_BYTES and not self._buffer.endswith(_DONE):
             return
         if self._is_framed or b"\n" in chunk or len(self._buffer) > BUFFER_MAX:
             self._read_events()
@@ -141,8 +151,8 @@ class ProviderResponse:
     def _read_line(self, line: bytearray) -> None:
         if self._is_clipped:
             self._read_tail(line)
-        elif line.startswith(b"data:"):
-            payload = bytes(line[5:]).strip()
+        elif line.startswith(self._event_prefix):
+            payload = bytes(line[len(self._event_prefix) :]).strip()
             self.finished = self.finished or payload == b"[DONE]"
             self._read_event(parse(payload))
 
@@ -170,5 +180,5 @@ class ProviderResponse:
         request, reports = self._request, self.usage.output_reports
         self.usage.read(event, request.profile["counts_cached"], request.generates)
         if self.bill is not None:
-            self.bill.read(event, request.generates)
+            self.bill.read(event, request.generates, is_body=not self.is_stream)
         return self.usage.output_reports > reports

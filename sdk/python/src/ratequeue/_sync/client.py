@@ -117,7 +117,8 @@ class Resources:
     def usage(self, name: str, *, lane: Optional[Id] = None) -> dict[str, Any]:
         """Returns the usage of each of the ``limits``. With a lane, ``["lane"]`` has that of its ``max`` and ``reserve``.
 
-        Also works for a lane or an instance that is not in use. Raises :class:`NotFound`.
+        Also works for a lane or an instance that is not in use. ``stale`` is True if a region that cannot reach a global budget
+        has responded from its copy. Raises :class:`NotFound`.
         """
         return self._client._read(admin.usage(name, lane))
 
@@ -199,6 +200,17 @@ class Templates:
         """
         self._view(admin.TEMPLATES.delete(name, force=force, dry_run=dry_run, discard_usage=discard_usage))
 
+    def stats(self, name: str, min_utilization: Optional[float] = None) -> dict[str, Any]:
+        """Returns the usage of a template's instances, with the complete lists ``fullest`` and ``paused``.
+
+        An entry has the ``name`` of an instance, and the ``used``, ``capacity`` and ``utilization`` of its fullest ``limit``.
+        ``min_utilization``, such as 0.8 for 80 %, filters ``fullest``. The figures can be 10 s old. Raises :class:`NotFound`.
+        """
+        pages = [self._view(admin.template_stats(name, min_utilization, None))]
+        while cursor := pages[-1].get("next_cursor"):
+            pages.append(self._view(admin.template_stats(name, min_utilization, cursor)))
+        return admin.joined_stats(pages)
+
     def list(self) -> Iterator[Resource]:
         """Iterates over all templates in name order, fetching pages as needed."""
         return self._client._pages(admin.TEMPLATES.page)
@@ -256,7 +268,7 @@ class Client:
         load: Load = 1,
         *,
         timeout: Optional[Duration] = None,
-        priority: int = 5,
+        priority: Optional[int] = None,
         lane: Optional[Id] = None,
         ttl: Optional[Duration] = None,
         idempotency_key: Optional[str] = None,
@@ -287,7 +299,7 @@ class Client:
         resource: Target,
         load: Load = 1,
         *,
-        priority: int = 5,
+        priority: Optional[int] = None,
         lane: Optional[Id] = None,
         ttl: Optional[Duration] = None,
         idempotency_key: Optional[str] = None,
@@ -367,8 +379,9 @@ class Client:
         """Iterates over the usage by ``resource``, ``lane`` and UTC ``day``, in that order.
 
         A row also has ``leases``, ``estimated``, ``used``, ``dimensions``, and with prices ``spend`` in millionths.
-        ``estimated_spend`` is the unmeasured part of ``spend``, and is absent if unknown. A resource has daily rows only with
-        ``usage_days``.
+        ``estimated_spend`` is the unmeasured part of ``spend``, and is absent if unknown. ``billed`` has the reported units by
+        dimension, and ``unpriced`` lists the dimensions that lacked a price of their own; each is absent if empty. A resource
+        has daily rows only with ``usage_days``.
 
         ``prefix`` selects resources. ``start`` and ``end`` are inclusive, and default to the current month. ``period="month"``
         lists months, which resources with prices keep for 13 months, and ``"auto"`` whole months plus the days that they do not

@@ -29,7 +29,7 @@ def acquire(
     load: Load = 1,
     *,
     timeout: Optional[Duration] = None,
-    priority: int = 5,
+    priority: Optional[int] = None,
     lane: Optional[Id] = None,
     ttl: Optional[Duration] = None,
     api_key: Optional[str] = None,
@@ -47,7 +47,7 @@ def acquire(
     ``load``: the size of the work, as an integer or as one integer per dimension.
     ``timeout``: seconds to wait in the queue. 0 does not wait. If the resource sets ``queue.max_wait_ms``, that is both the
     default and the maximum. Otherwise the default is ten minutes. Unreachable nodes can add up to 5 s, and overloaded ones 1 s.
-    ``priority``: 0 (first) to 9 (last).
+    ``priority``: 0 (first) to 9 (last). Default: 5.
     ``lane``: the tenant or kind of traffic, as any text, an integer or a UUID. Lanes of the same priority share the
     resource fairly.
     ``ttl``: seconds after which the lease expires if this process dies. The resource sets the default and the maximum. The
@@ -63,6 +63,8 @@ def acquire(
     a coroutine function.
     ``retry_timeout``: seconds for which requests are retried while the cluster is unavailable. Default: the client's (20).
 
+    The lane and the priority default to those of the enclosing :func:`options`, and the metadata is added to its metadata.
+
     A duration may also be a ``timedelta``, or text such as ``"1m30s"``.
 
     The block receives a :class:`Lease`, and leaving it releases the lease. Ctrl-C or a cancellation during the wait leaves the
@@ -71,8 +73,8 @@ def acquire(
     Raises :class:`WaitTimeout`; :class:`Rejected` or its subclass :class:`Paused` if ``timeout`` is 0; :class:`QueueFull`;
     :class:`LoadTooLarge`; :class:`Unavailable`; :class:`LeaseLost` if the queue position was lost (15 s without contact);
     :class:`NotFound`; :class:`AuthError`; :class:`Conflict` if the key was used for a different request; and
-    :class:`ConfigurationError` for an invalid argument. A budget and ``queue.fail_fast`` raise :class:`Rejected` with any
-    ``timeout``.
+    :class:`ConfigurationError` for an invalid argument, or if a budget's name needs a lane or metadata that is missing. A
+    budget and ``queue.fail_fast`` raise :class:`Rejected` with any ``timeout``.
     """
     return Acquire(
         lambda: shared(base_url, api_key)._runners,
@@ -95,7 +97,7 @@ def try_acquire(
     resource: Target,
     load: Load = 1,
     *,
-    priority: int = 5,
+    priority: Optional[int] = None,
     lane: Optional[Id] = None,
     ttl: Optional[Duration] = None,
     api_key: Optional[str] = None,

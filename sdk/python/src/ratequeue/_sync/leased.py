@@ -9,9 +9,11 @@ from collections.abc import Iterator
 from typing import Any
 
 from .._runtime.collector import is_collecting
-from .._wrap import context, httpx_like, routes, signing
+from .._wrap import controls, httpx_like, layers, routes, signing
+from .._wrap.attempt import Attempt
 from .._wrap.idle import IdleWatch
-from .._wrap.policy import ERROR_BODY_MAX, Attempt, Policy
+from .._wrap.outgoing import Outgoing
+from .._wrap.policy import ERROR_BODY_MAX, Policy
 from ..errors import RateQueueError
 from . import attempts
 from .client import Client
@@ -28,22 +30,29 @@ class _LeasedStream:
         self._attempt = attempt
         self._lease = lease
         self._unread = True
-        self._idle = IdleWatch(lease, tee.reader.has_events)
+        self._idle = IdleWatch(lease, tee.reader.has_events, attempt.is_billed and tee.reader.reading)
 
     def __iter__(self) -> Iterator[bytes]:
         self._unread = False
         self._idle.read_started()
         try:
-            for part in self._stream:
-                self._tee.feed(part)
+            for raw in self._stream:
+                part = self._tee.feed(raw)
                 self._attempt.report_early(self._lease)
-                self._idle.read_ended()
-                yield part
-                self._idle.read_started()
+                if self._tee.reader.finished and not self._lease.released:
+                    # Some SDKs stop at [DONE], and never close the response.
+                    self._lease._release("eof")
+                if part:
+                    self._idle.read_ended()
+                    yield part
+                    self._idle.read_started()
+            rest = self._tee.flush()
         except Exception:
             self._lease._release("broken")
             raise
         self._lease._release("eof")
+        if rest:
+            yield rest
 
     def close(self) -> None:
         try:
@@ -69,27 +78,45 @@ class _LeasedStream:
                     break
 
 
+class _ResumedStream:
+    """A response body whose start has already been read."""
+
+    def __init__(self, stream: Any, start: bytes, rest: Iterator[bytes]) -> None:
+        self._stream = stream
+        self._start = start
+        self._rest = rest
+
+    def __iter__(self) -> Iterator[bytes]:
+        yield self._start
+        yield from self._rest
+
+    def close(self) -> None:
+        self._stream.close()
+
+
 def send(policy: Policy, transport: Any, request: Any) -> Any:
     """Sends a request through a transport, under the policy's lease and that of any installed URL."""
-    if policy.pooled and (handed := context.handed.get()):
+    if policy.pooled and (handed := layers.handed.get()):
         planned, granted = handed.pop()
-        return _exchange(policy, planned, granted, transport, request)
+        found = controls.find(request.headers)
+        outgoing = Outgoing(policy, str(request.url), request.headers, found, planned.terms, planned)
+        return _exchange(policy, outgoing, planned, granted, transport, request)
     streamed = httpx_like.has_streamed_prompt(policy, request)
     if streamed:
         request.read()
     try:
-        attempt = httpx_like.attempt(policy, request, streamed)
+        outgoing = httpx_like.plan(policy, request, streamed)
+        attempt = outgoing.attempt
         lease = None if attempt is None else attempts.acquire(policy.client(Client, shared), attempt)
     except RateQueueError as error:
         httpx_like.prevent_sdk_retry(error, policy, request)
         raise
     if attempt is not None and lease is not None:
-        return _exchange(policy, attempt, lease, transport, request)
-    with context.sending(policy):
-        return _installed(transport, request.url).handle_request(request)
+        return _exchange(policy, outgoing, attempt, lease, transport, request)
+    return _transmit(outgoing, transport, request)
 
 
-def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
+def _exchange(policy: Policy, outgoing: Outgoing, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
     """Sends a request under a lease, which is released when the response ends."""
     client: Client = policy.client(Client, shared)
     response, departure = None, httpx_like.Departure(transport, request)
@@ -97,20 +124,23 @@ def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: Any, re
         sign = signing.signer_of(request) if attempt.has_waited else None
         if sign is not None:
             sign(request)
-        with context.sending(policy, client._core.settings.urls, attempt.resource), departure:
-            response = _installed(transport, request.url).handle_request(request)
+        with departure:
+            response = _transmit(outgoing, transport, request)
         if attempt.has_waited and sign is None:
             signing.allow_retry(request, response)
         # httpx scans all headers for each lookup, and a profile makes dozens.
         headers = dict(response.headers.items())
         reader = attempts.receive(client, attempt, lease, response.status_code, headers)
+        usage_filter = outgoing.usage_filter(response.status_code, headers)
+        tee = httpx_like.Tee(response, reader, usage_filter)
         if not response.is_closed:
             stream = httpx_like.subclass(_LeasedStream, httpx_like.library(request).SyncByteStream)
-            leased = stream(response.stream, httpx_like.Tee(response, reader), attempt, lease)
-            response.stream = httpx_like.read_ahead(leased)
+            response.stream = httpx_like.read_ahead(stream(response.stream, tee, attempt, lease))
             return response
         # The transport has already read the body, as caches and mock transports do.
-        reader.feed(response.content)
+        content = tee.feed_decoded(response.content)
+        if usage_filter is not None:
+            response._content = content + usage_filter.flush()
     except BaseException as error:
         lease._release(departure.ending(error))
         if response is not None:
@@ -118,6 +148,36 @@ def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: Any, re
         raise
     lease._release("eof")
     return response
+
+
+def _transmit(outgoing: Outgoing, transport: Any, request: Any) -> Any:
+    """Sends a request with its changes, and again if its response calls for other changes."""
+    while True:
+        changed = httpx_like.changed(request, outgoing.changes())
+        with outgoing.sending():
+            response = _installed(transport, request.url).handle_request(changed)
+        try:
+            size = outgoing.error_bytes(response.status_code)
+            start = _peek(response, size) if size else b""
+        except BaseException:
+            response.close()
+            raise
+        if not outgoing.repeats(response.status_code, response.headers, start, httpx_like.is_repeatable(request)):
+            return response
+        response.close()
+
+
+def _peek(response: Any, size: int) -> bytes:
+    """Returns the start of the decoded body, and leaves the whole body to be read."""
+    if response.is_closed:
+        return bytes(response.content)
+    rest, start = response.stream.__iter__(), b""
+    for part in rest:
+        if len(start := start + part) >= size:
+            break
+    resumed = httpx_like.subclass(_ResumedStream, httpx_like.library(response).SyncByteStream)
+    response.stream = resumed(response.stream, start, rest)
+    return httpx_like.decoded_start(response, start, size)
 
 
 class LeasedTransport:

@@ -11,9 +11,9 @@ from typing import Any, Optional
 from .._core.durations import seconds
 from .._core.effects import Flow, Sleep
 from .._core.split import PLACEMENT_DOWN
-from .._wrap import context, sdk_errors
+from .._wrap import layers, sdk_errors
+from .._wrap.attempt import Attempt
 from .._wrap.deployments import Candidate, Deployments, preferred
-from .._wrap.policy import Attempt
 from ..errors import LoadTooLarge, NotFound, QueueFull, RateQueueError, Rejected, WaitTimeout
 from . import attempts
 from .client import Client
@@ -63,7 +63,7 @@ class Router:
         deployments = self._deployments
         untried = [Candidate(client._core, member, plan, options.url) for member in deployments.members]
         pool = [each.attempt.resource for each in untried]
-        settings = plan.options
+        settings: Mapping[str, Any] = plan.options
         failure: Optional[Exception] = None
         while True:
             may_retry = deployments.is_retryable(failure)
@@ -94,7 +94,7 @@ class Router:
         """Returns the result, or an error that concerns the deployment. Raises an error that concerns the request."""
         deployments, member = self._deployments, candidate.member
         handed = [(candidate.attempt, lease)]
-        token = context.handed.set(handed)
+        token = layers.handed.set(handed)
         try:
             result = member.request(cast_to, deployments.options_for(member, options), **arguments)
         except Exception as error:
@@ -112,7 +112,7 @@ class Router:
             candidate.record_cancellation(error)
             raise
         finally:
-            context.handed.reset(token)
+            layers.handed.reset(token)
             if handed:
                 handed.clear()
                 lease._release("unused")

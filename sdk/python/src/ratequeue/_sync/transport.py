@@ -9,6 +9,8 @@ import httpx
 
 from .. import _limited
 from .._core.wire import Load
+from .._cost import Cost
+from .._release_info import OnRelease
 from .._wrap import httpx_like
 from .._wrap.policy import Policy
 from ..errors import ConfigurationError
@@ -42,9 +44,11 @@ class RateQueueTransport(httpx.BaseTransport):
         transport: Optional[httpx.BaseTransport] = None,
         client: Optional[Client] = None,
         provider: Optional[str] = None,
+        cost: Optional[Cost] = None,
+        on_release: Optional[OnRelease] = None,
         **options: Unpack[_limited.SharedOptions],
     ) -> None:
-        self._policy = Policy("RateQueueTransport", resource, load, provider, client, options)
+        self._policy = Policy("RateQueueTransport", resource, load, provider, client, options, cost, on_release)
         self._transport = transport
         self._default_clients: dict[Any, Any] = {}
 

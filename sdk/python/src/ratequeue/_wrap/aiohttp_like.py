@@ -7,12 +7,14 @@ released with the connection.
 from __future__ import annotations
 
 import asyncio
+import functools
 import json
 import traceback
 from collections import deque
 from typing import Any, Callable, Optional
 
 import aiohttp
+from multidict import CIMultiDict
 
 from .._async import attempts
 from .._async.client import AsyncClient
@@ -20,17 +22,20 @@ from .._async.functions import shared
 from .._async.lease import Lease
 from .._core.feedback import Ending
 from .._providers.response import ProviderResponse
+from .._providers.stream_usage import UsageFilter
 from . import patches, routes, signing
-from .policy import Attempt, Policy, Request, content_of
+from .attempt import Attempt
+from .outgoing import Changes, Outgoing
+from .policy import Policy, Request, content_of, is_repeatable
 
 
 def check_version() -> None:
     """Raises :class:`ConfigurationError` unless aiohttp has the private parts that this module uses."""
-    for name in ("_build_url", "_prepare_headers"):
-        if not hasattr(aiohttp.ClientSession, name):
-            raise patches.unsupported("aiohttp", f"ClientSession.{name}")
-    if "_buffer" not in aiohttp.StreamReader.__init__.__code__.co_names:
-        raise patches.unsupported("aiohttp", "StreamReader._buffer")
+    if not hasattr(aiohttp.ClientSession, "_build_url"):
+        raise patches.unsupported("aiohttp", "ClientSession._build_url")
+    for name in ("_buffer", "_size", "_low_water", "_http_chunk_splits"):
+        if name not in aiohttp.StreamReader.__init__.__code__.co_names:
+            raise patches.unsupported("aiohttp", f"StreamReader.{name}")
 
 
 def hook(send: Any) -> Any:
@@ -42,25 +47,41 @@ def hook(send: Any) -> Any:
         except (TypeError, ValueError):  # aiohttp reports it.
             url = ""
         policy = routes.find(url)
-        attempt = None if policy is None else _attempt(policy, session, method.upper(), url, arguments)
-        if policy is None or attempt is None:
+        if policy is None:
             return await send(session, method, str_or_url, **arguments)
+        outgoing = _plan(policy, session, method.upper(), url, arguments)
+        attempt = outgoing.attempt
         client: AsyncClient = policy.client(AsyncClient, shared)
-        lease = await attempts.acquire(client, attempt)
-        if lease is None:
-            return await send(session, method, str_or_url, **arguments)
+        lease = None if attempt is None else await attempts.acquire(client, attempt)
+        request = functools.partial(send, session, method, str_or_url)
+        transmit = functools.partial(_transmit, outgoing, session, request, arguments)
+        if attempt is None or lease is None:
+            return await transmit()
         if attempt.has_waited and (signer := signing.botocore_signer(arguments.get("headers"))):
             try:
                 arguments["headers"] = signer.renewed(arguments["headers"], await signer.create())
             except BaseException:
                 await lease._release("unused")
                 raise
-        return await _exchange(client, attempt, lease, lambda: send(session, method, str_or_url, **arguments))
+        return await _exchange(client, outgoing, attempt, lease, transmit)
 
     return limited
 
 
-def _attempt(policy: Policy, session: Any, method: str, url: str, arguments: dict[str, Any]) -> Optional[Attempt]:
+class _CompleteHeaders(CIMultiDict[str]):
+    """Headers that already include the session's defaults, apart from those that were removed."""
+
+
+def hook_headers(prepare: Any) -> Any:
+    """Returns the replacement of ``ClientSession._prepare_headers``, which adds the session's defaults."""
+
+    def preparing(session: Any, headers: Any) -> Any:
+        return CIMultiDict(headers) if isinstance(headers, _CompleteHeaders) else prepare(session, headers)
+
+    return preparing
+
+
+def _plan(policy: Policy, session: Any, method: str, url: str, arguments: dict[str, Any]) -> Outgoing:
     data = arguments.get("data")
     if arguments.get("json") is not None:
         # The session's serializer may accept more types. An estimate needs only their rough size.
@@ -68,7 +89,7 @@ def _attempt(policy: Policy, session: Any, method: str, url: str, arguments: dic
     headers = session._prepare_headers(arguments.get("headers"))
     # aiohttp and aiobotocore each have a wrapper for a body.
     request = Request(method, url, headers, content_of(getattr(data, "_value", getattr(data, "_stream", data))))
-    return policy.attempt(request, method, url, request.content, _form_model(data))
+    return policy.plan(request, method, url, request.content, _form_model(data))
 
 
 def _form_model(data: Any) -> Optional[str]:
@@ -78,7 +99,52 @@ def _form_model(data: Any) -> Optional[str]:
     return model if isinstance(model, str) else None
 
 
-async def _exchange(client: AsyncClient, attempt: Attempt, lease: Lease, send: Callable[[], Any]) -> Any:
+async def _transmit(outgoing: Outgoing, session: Any, send: Callable[..., Any], arguments: dict[str, Any]) -> Any:
+    """Sends a request with its changes, and again if its response calls for other changes."""
+    check = arguments.get("raise_for_status")
+    check = session._raise_for_status if check is None else check
+    while True:
+        changed = _changed(session, arguments, outgoing.changes())
+        checks_later = check and outgoing.may_repeat
+        response = await send(**({**changed, "raise_for_status": False} if checks_later else changed))
+        try:
+            size = outgoing.error_bytes(response.status)
+            start = await _peek(response.content, size) if size else b""
+            if not outgoing.repeats(response.status, response.headers, start, is_repeatable(arguments.get("data"))):
+                if checks_later:
+                    await check(response) if callable(check) else response.raise_for_status()
+                return response
+        except BaseException:
+            response.close()
+            raise
+        response.close()
+
+
+def _changed(session: Any, arguments: dict[str, Any], changes: Optional[Changes]) -> dict[str, Any]:
+    if changes is None:
+        return arguments
+    headers = _CompleteHeaders(changes.headers(session._prepare_headers(arguments.get("headers"))))
+    changed, data = {**arguments, "headers": headers}, arguments.get("data")
+    if changes.body is not None and arguments.get("json") is not None:
+        # Only the session's own serializer gives the exact body.
+        headers.popall("content-length", None)
+        changed["json"] = {**arguments["json"], "stream_options": changes.stream_options}
+    elif changes.body is not None:
+        content_type = "text/plain; charset=utf-8" if isinstance(data, str) else getattr(data, "content_type", None)
+        changed["data"] = aiohttp.BytesPayload(changes.body, content_type=content_type or "application/octet-stream")
+    return changed
+
+
+async def _peek(content: Any, size: int) -> bytes:
+    """Returns the start of a body, and leaves it in the buffer. aiohttp stops receiving when that is full."""
+    while not content.is_eof() and content.exception() is None and content._size < min(size, content._low_water):
+        await content._wait("read")
+    return b"".join(getattr(content, "_buffer", ()))
+
+
+async def _exchange(
+    client: AsyncClient, outgoing: Outgoing, attempt: Attempt, lease: Lease, send: Callable[[], Any]
+) -> Any:
     response = None
     try:
         response = await send()
@@ -95,6 +161,8 @@ async def _exchange(client: AsyncClient, attempt: Attempt, lease: Lease, send: C
     content = response.content
     for chunk in getattr(content, "_buffer", ()):
         reader.feed(chunk)
+    usage_filter = outgoing.usage_filter(response.status, response.headers)
+    hider = _Hider(content, usage_filter) if usage_filter and hasattr(content, "_buffer") else None
     if content.is_eof() or response.connection is None or response.status == 101:
         await lease._release(_body_ending(content))
         return response
@@ -103,22 +171,60 @@ async def _exchange(client: AsyncClient, attempt: Attempt, lease: Lease, send: C
         lease._state.release_soon(_body_ending(content))
 
     attempt.report_early(lease)
-    content._buffer = _InspectedBuffer(content._buffer, reader, lambda: attempt.report_early(lease))
+    content._buffer = _InspectedBuffer(content._buffer, reader, lambda: attempt.report_early(lease), hider)
     content.on_eof(end)
     response.connection.add_callback(end)
     return response
 
 
+class _Hider:
+    """Keeps the usage chunk out of the buffer of a response body, and corrects the body's counts of bytes."""
+
+    def __init__(self, content: Any, usage_filter: UsageFilter) -> None:
+        self._content = content
+        self._filter = usage_filter
+        arrived = b"".join(content._buffer)
+        content._buffer.clear()
+        self._add(self.passed(arrived))
+        if content._http_chunk_splits:
+            # Their offsets are those before the removal.
+            content._http_chunk_splits.clear()
+        content.on_eof(self._end)
+
+    def passed(self, chunk: bytes) -> bytes:
+        """Returns what the buffer gets in place of a chunk that the body has already counted."""
+        part = self._filter.push(chunk)
+        self._count(len(part) - len(chunk))
+        return part
+
+    def _end(self) -> None:
+        rest = self._filter.flush()
+        self._count(len(rest))
+        self._add(rest)
+
+    def _add(self, part: bytes) -> None:
+        if part:
+            deque.append(self._content._buffer, part)
+
+    def _count(self, size: int) -> None:
+        self._content._size += size
+        self._content.total_bytes += size
+
+
 class _InspectedBuffer(deque[bytes]):
     """The buffer of a response body, which shows each arriving chunk to a reader."""
 
-    def __init__(self, buffered: deque[bytes], reader: ProviderResponse, on_chunk: Callable[[], None]) -> None:
+    def __init__(
+        self, buffered: deque[bytes], reader: ProviderResponse, on_chunk: Callable[[], None], hider: Optional[_Hider]
+    ) -> None:
         super().__init__(buffered)
         self._reader = reader
         self._on_chunk = on_chunk
+        self._hider = hider
 
     def append(self, chunk: bytes) -> None:
-        super().append(chunk)
+        if part := chunk if self._hider is None else self._hider.passed(chunk):
+            super().append(part)
         self._reader.feed(chunk)
         self._on_chunk()
 

@@ -16,9 +16,12 @@ from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union
 from .. import _limited
 from .._core.names import example_of
 from .._core.wire import Load, check_target
+from .._cost import Cost
+from .._release_info import OnRelease
 from ..errors import ConfigurationError, RateQueueError
 from . import httpx_like
 from .deployments import Deployments, Member
+from .patches import shallow_copy
 from .policy import Policy
 
 if TYPE_CHECKING:
@@ -38,6 +41,8 @@ def wrap(
     provider: Optional[str] = None,
     load: Union[Load, Callable[[Any], Load], None] = None,
     client: Union[Client, AsyncClient, None] = None,
+    cost: Optional[Cost] = None,
+    on_release: Optional[OnRelease] = None,
     **options: Unpack[_limited.SharedOptions],
 ) -> T:
     """Returns a copy of a client that takes a lease of ``resource`` for every HTTP attempt, retries included.
@@ -46,21 +51,31 @@ def wrap(
 
     ``target``: a blocking or async client of ``openai``, ``anthropic``, ``google-genai``, ``httpx`` or ``httpx2``, or a
     ``requests.Session``. It stays unlimited. The copy has its settings and shares its connection pool.
-    ``resource``: ``{model}`` is replaced by the request's model; a request without one is sent without a lease.
-    ``{lane}`` is replaced by the request's lane, percent-encoded, or by ``default``. Use it if each tenant has its own quota.
+    ``resource``: ``{model}`` is replaced by the request's model. Without one, paid work such as a batch has the model ``unknown``,
+    and any other request is sent without a lease. ``{lane}`` is replaced by the request's lane, percent-encoded, and a request
+    without one fails. Use it if each tenant has its own quota. Either can have a fallback, as in ``{lane=default}``.
     ``provider``: ``openai``, ``azure``, ``groq``, ``anthropic``, ``bedrock``, ``gemini``, ``cohere``, ``github`` or ``http``.
     By default it is detected from the SDK and the URL.
     ``load``: a load, or a function of the HTTP request that returns one. By default input and output tokens are estimated from
     the request and from earlier responses, and plain HTTP has a load of 1.
     ``client``: the RateQueue client (default: the shared one). ``options``: those of :func:`ratequeue.acquire`;
     ``lane`` may be a function of the HTTP request.
+    ``cost``: a function ``cost(model, usage, details)`` that prices a request in place of the resource's prices. ``usage`` has
+    the billed units by dimension, always with ``input``, ``output``, ``cache_read`` and ``cache_write``, and ``details`` is a
+    :class:`CostDetails`. It returns whole currency as a Decimal, a number or text. If it returns None, the prices apply; if it
+    raises, they apply as an estimate. If some units are a guess, it is called again without them.
+    ``on_release``: a function that receives a :class:`ReleaseInfo` after each attempt's release. Its exceptions are logged.
+
+    Both functions may run in a background thread, and cannot be async. The headers ``RateQueue-Lane``, ``RateQueue-Priority``
+    and ``RateQueue-Metadata`` of a request override the options, and do not reach the provider.
 
     The lease is held until the response is read or closed. Token usage, rate-limit headers and retryable 429s are reported to
-    the server. A request raises the errors of :func:`ratequeue.acquire`, which the SDK does not retry.
+    the server. If the lease is billed, a chat stream asks for its usage, and the added chunk is hidden. A request raises the
+    errors of :func:`ratequeue.acquire`, which the SDK does not retry.
 
     Raises :class:`ConfigurationError` for an unsupported client or an invalid argument.
     """
-    policy = Policy("wrap", resource, load, provider, client, options)
+    policy = Policy("wrap", resource, load, provider, client, options, cost, on_release)
     limit = next((limit for module, names, limit in _SUPPORTED if _is_instance(target, module, names)), None)
     if limit is None:
         raise ConfigurationError(
@@ -79,6 +94,8 @@ def wrap_pool(
     load: Union[Load, Callable[[Any], Load], None] = None,
     client: Union[Client, AsyncClient, None] = None,
     isolate: bool = True,
+    cost: Optional[Cost] = None,
+    on_release: Optional[OnRelease] = None,
     **options: Unpack[_limited.SharedOptions],
 ) -> T:
     """Returns a client that sends each request through whichever of several deployments is free first.
@@ -118,7 +135,7 @@ def wrap_pool(
         )
     package, limit, make_router = kinds[0]
 
-    policies = {name: Policy("wrap_pool", name, load, provider, client, options) for name in targets}
+    policies = {name: Policy("wrap_pool", name, load, provider, client, options, cost, on_release) for name in targets}
     for policy in policies.values():
         policy.pooled = True
 
@@ -146,13 +163,6 @@ def wrap_pool(
 def _is_instance(target: object, module: str, names: tuple[str, ...]) -> bool:
     # A library that is not imported has no instances, so nothing needs to be imported here.
     return any(isinstance(target, getattr(sys.modules.get(module), name, ())) for name in names)
-
-
-def shallow_copy(original: T, kind: Optional[type[Any]] = None) -> Any:
-    """Copies all attributes. ``copy.copy`` would use the pickling hooks, which drop some."""
-    clone = object.__new__(kind or type(original))
-    vars(clone).update(vars(original))
-    return clone
 
 
 class _Borrowed:

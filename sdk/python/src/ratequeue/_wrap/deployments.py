@@ -13,9 +13,10 @@ from .._core.durations import seconds
 from .._core.log import log, warn_once
 from .._core.state import Core
 from .._providers.profiles import data
-from . import httpx_like, isolation
+from . import controls, httpx_like, isolation
+from .attempt import Attempt
 from .health import Health
-from .policy import Attempt, Policy
+from .policy import Policy
 
 FAILOVER_WAIT = 60.0
 """Seconds for which a request waits for the other deployments. They may be paused, and the one that failed may recover."""
@@ -113,14 +114,16 @@ class Deployments:
         """Plans a request from the SDK's options. Returns None if it generates nothing, and so stays with the first member."""
         if options.method.lower() != "post" or not isinstance(options.json_data, Mapping) or options.files:
             return None
+        headers = {**controls.find(self.first._client.headers), **controls.find(_texts(self.first._custom_headers))}
+        headers.update((name.lower(), value) for name, value in _texts(options.headers or {}).items())
         # The SDK builds a request only with credentials, which may have to be fetched, and the winner is not known yet.
         request = httpx_like.library(self.first._client).Request(
             "POST",
             self.first._prepare_url(options.url),
-            headers={name: value for name, value in (options.headers or {}).items() if isinstance(value, str)},
+            headers=headers,
             content=json.dumps({**options.json_data, **(options.extra_json or {})}, default=str),
         )
-        plan = httpx_like.attempt(self.policy, request)
+        plan = httpx_like.plan(self.policy, request).attempt
         return plan if plan is not None and plan.has_prompt else None
 
     def options_for(self, member: Member, options: Any) -> Any:
@@ -162,3 +165,8 @@ class Deployments:
         is_status = isinstance(error, sys.modules[self.package].APIStatusError)
         status = getattr(error, "status_code", None) if is_status else None
         return self.is_retryable(error) or status in data()["pools"]["misconfigured"]
+
+
+def _texts(headers: Mapping[str, Any]) -> dict[str, str]:
+    """Returns an SDK's headers without its instructions, such as ``Omit``."""
+    return {name: value for name, value in headers.items() if isinstance(value, str)}

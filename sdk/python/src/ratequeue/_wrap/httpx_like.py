@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import sys
+from collections.abc import Iterable
 from typing import Any, Optional
 
 from .._core.feedback import Ending
 from .._providers.response import ProviderResponse
+from .._providers.stream_usage import UsageFilter
 from ..errors import RateQueueError
 from . import sdk_errors
 from .idle import ReadAhead
-from .policy import Attempt, Policy
+from .outgoing import Changes, Outgoing
+from .patches import shallow_copy
+from .policy import Policy
 
 
 def library(value: object) -> Any:
@@ -31,18 +36,32 @@ def subclass(mixin: type[Any], base: type[Any]) -> type[Any]:
 
 def has_streamed_prompt(policy: Policy, request: Any) -> bool:
     """Returns True if the request generates or embeds, and its body must be read into memory to be inspected."""
-    in_memory = isinstance(request.stream, library(request).ByteStream) or hasattr(request.stream, "fields")
-    return not in_memory and policy.has_prompt(request, request.method, str(request.url))
+    return not is_repeatable(request) and policy.has_prompt(request, request.method, str(request.url))
 
 
-def attempt(policy: Policy, request: Any, streamed: bool = False) -> Optional[Attempt]:
+def is_repeatable(request: Any) -> bool:
+    """Returns True if the body is in memory, or is a form, which rewinds its files."""
+    return isinstance(request.stream, library(request).ByteStream) or hasattr(request.stream, "fields")
+
+
+def changed(request: Any, changes: Optional[Changes]) -> Any:
+    if changes is None:
+        return request
+    copy = shallow_copy(request)
+    copy.headers = changes.headers(request.headers)
+    if changes.body is not None:
+        copy.stream, copy._content = library(request).ByteStream(changes.body), changes.body
+    return copy
+
+
+def plan(policy: Policy, request: Any, streamed: bool = False) -> Outgoing:
     httpx = library(request)
     try:
         body = request.content
     except httpx.RequestNotRead:
         # A redirected request has its bytes only as a stream. Any other stream is an upload that must not be consumed here.
         body = b"".join(request.stream) if isinstance(request.stream, httpx.ByteStream) else b""
-    return policy.attempt(request, request.method, str(request.url), body, _form_model(request.stream), streamed)
+    return policy.plan(request, request.method, str(request.url), body, _form_model(request.stream), streamed)
 
 
 def _form_model(stream: Any) -> Optional[str]:
@@ -114,23 +133,62 @@ def prevent_sdk_retry(error: RateQueueError, policy: Policy, request: Any) -> No
         sdk_errors.adopt(error, "anthropic" if anthropic else "openai")
 
 
-class Tee:
-    """Decodes a copy of a raw response body for a :class:`ProviderResponse`."""
+class Decoder:
+    """Decodes a raw response body. The library's own decoder supports exactly the encodings that its requests accept."""
 
-    def __init__(self, response: Any, reader: ProviderResponse) -> None:
-        self.reader = reader
+    def __init__(self, response: Any) -> None:
         self._headers = response.headers
         self._library = library(response)
-        self._decoder: Any = None
 
-    def feed(self, raw: bytes) -> None:
-        if not self.reader.reading:
-            return
+    @functools.cached_property
+    def _decoder(self) -> Any:
+        return self._library.Response(200, headers=self._headers)._get_content_decoder()
+
+    def decode(self, raw: Optional[bytes]) -> Iterable[bytes]:
+        """Decodes the next part, or with None the end."""
+        decoded = self._decoder.flush() if raw is None else self._decoder.decode(raw)
+        return (decoded,) if isinstance(decoded, bytes) else decoded
+
+
+def decoded_start(response: Any, raw: bytes, size: int) -> bytes:
+    """Returns about ``size`` bytes of the body that starts with ``raw``, or less if it is corrupt."""
+    start = b""
+    with contextlib.suppress(Exception):
+        for part in Decoder(response).decode(raw):
+            if len(start := start + part) >= size:
+                break
+    return start
+
+
+class Tee:
+    """Shows a raw response body to a :class:`ProviderResponse`. With a filter, the application gets the decoded body."""
+
+    def __init__(self, response: Any, reader: ProviderResponse, usage_filter: Optional[UsageFilter]) -> None:
+        self.reader = reader
+        self._decoder = Decoder(response)
+        self._filter = usage_filter
+        if usage_filter is not None:
+            response.headers = response.headers.copy()
+            for name in ("content-encoding", "content-length"):
+                response.headers.pop(name, None)
+
+    def feed(self, raw: bytes) -> bytes:
+        """Returns the part of the body that the application gets."""
+        if self._filter is not None:
+            return self.feed_decoded(b"".join(self._decoder.decode(raw)))
         try:
-            # The library's own decoder supports exactly the encodings that its requests accept.
-            self._decoder = self._decoder or self._library.Response(200, headers=self._headers)._get_content_decoder()
-            decoded = self._decoder.decode(raw)
-            for part in (decoded,) if isinstance(decoded, bytes) else decoded:
+            for part in self._decoder.decode(raw) if self.reader.reading else ():
                 self.reader.feed(part)
         except Exception as error:  # The application's own read reports a corrupt body.
             self.reader.give_up(type(error).__name__)
+        return raw
+
+    def feed_decoded(self, part: bytes) -> bytes:
+        self.reader.feed(part)
+        return part if self._filter is None else self._filter.push(part)
+
+    def flush(self) -> bytes:
+        """Returns the bytes that were held back until the end of the body."""
+        if self._filter is None:
+            return b""
+        return self.feed_decoded(b"".join(self._decoder.decode(None))) + self._filter.flush()

@@ -3,6 +3,8 @@
 An SDK's stream that is left with ``break`` is closed only when the garbage collector finds it, which may be never. Under asyncio,
 :class:`ReadAhead` receives the rest, so the lease ends with the provider's work and has the exact usage. :class:`IdleWatch`
 bounds all other cases. Either way, the application can still read the whole body later.
+
+A billed lease whose usage is still to come expires instead of being released, because the server accepts only one release.
 """
 
 from __future__ import annotations
@@ -21,15 +23,18 @@ IDLE_MAX = 30.0
 """Seconds without a read after which the lease is released."""
 DOWNLOAD_IDLE_MAX = 600.0
 """That time for a body that is not an event stream, once its reading has begun. The application may be working on a part."""
+EXPIRED_MAX = 540.0
+"""Seconds for which an expired lease waits for its usage. The server accepts its release for ten minutes."""
 READ_AHEAD_AFTER = 1.0
 READ_AHEAD_MAX = 8 << 20
 """Bytes that are buffered for the application."""
 
 
 class IdleWatch:
-    """Releases a lease after ``IDLE_MAX`` without a read. A read that waits for the provider is not idle time."""
+    """Ends a lease after ``IDLE_MAX`` without a read. A read that waits for the provider is not idle time."""
 
-    def __init__(self, lease: BaseLease[Any], has_events: bool) -> None:
+    def __init__(self, lease: BaseLease[Any], has_events: bool, awaits_bill: bool) -> None:
+        self._awaits_bill = awaits_bill
         self._idle_max = IDLE_MAX
         self._pause_max = IDLE_MAX if has_events else DOWNLOAD_IDLE_MAX
         # Weak, so that dropping the response still releases the lease at once.
@@ -55,9 +60,13 @@ class IdleWatch:
         if left > 0:
             self._timer = lease._state.runner.call_later(left, self._check)
             return
-        message = "a response for %s was not read for %g s, so its lease was released. Close a stream that you leave"
+        message = "a response for %s was not read for %g s, so its lease has ended. Close a stream that you leave"
         warn_once(("idle", lease.resource), message, lease.resource, self._idle_max)
-        lease.release_soon()
+        if self._awaits_bill:
+            lease._renewer.expire()
+            self._timer = lease._state.runner.call_later(EXPIRED_MAX, lease._state.release_soon)
+        else:
+            lease.release_soon()
 
 
 class ReadAhead:

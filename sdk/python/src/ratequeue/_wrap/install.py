@@ -20,6 +20,8 @@ from typing import TYPE_CHECKING, Any, Callable, Optional, Union
 
 from .. import _limited
 from .._core.wire import Load
+from .._cost import Cost
+from .._release_info import OnRelease
 from ..errors import ConfigurationError, RateQueueError
 from . import routes, signing
 from .imports import ImportWatch
@@ -67,6 +69,8 @@ def install(
     provider: Optional[str] = None,
     load: Union[Load, Callable[[Any], Load], None] = None,
     client: Union[Client, AsyncClient, None] = None,
+    cost: Optional[Cost] = None,
+    on_release: Optional[OnRelease] = None,
     **options: Unpack[_limited.SharedOptions],
 ) -> Installation:
     """Limits every request of this process below some URLs, as :func:`wrap` does for one client.
@@ -90,7 +94,7 @@ def install(
         address = routes.prefix(url)
         if address in entries:
             raise ConfigurationError(f"install: {url!r} is given twice, in different spellings")
-        entries[address] = Policy("install", resource, load, provider, client, options)
+        entries[address] = Policy("install", resource, load, provider, client, options, cost, on_release)
         entries[address].installed = True
 
     # All are checked before any is applied, so that a failure changes nothing.
@@ -135,6 +139,7 @@ def _hooks(module: str) -> Iterator[Patch]:
 
         aiohttp_like.check_version()
         yield Patch(module, "ClientSession._request", ["method", "str_or_url"], aiohttp_like.hook)
+        yield Patch(module, "ClientSession._prepare_headers", ["headers"], aiohttp_like.hook_headers)
     elif module == "urllib3":
         from . import urllib3_like
 

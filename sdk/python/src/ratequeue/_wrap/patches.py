@@ -1,4 +1,4 @@
-"""Replacement of methods in other libraries."""
+"""Replacement of methods in other libraries, and copies of their objects."""
 
 from __future__ import annotations
 
@@ -6,9 +6,16 @@ import functools
 import inspect
 import sys
 from collections.abc import Sequence
-from typing import Any, Callable
+from typing import Any, Callable, Optional
 
 from ..errors import ConfigurationError
+
+
+def shallow_copy(original: object, kind: Optional[type[Any]] = None) -> Any:
+    """Copies all attributes. ``copy.copy`` would use the pickling hooks, which drop some."""
+    clone = object.__new__(kind or type(original))
+    vars(clone).update(vars(original))
+    return clone
 
 
 def unsupported(module: str, missing: str) -> ConfigurationError:

@@ -15,10 +15,14 @@ from .._sync.client import Client
 from .._sync.functions import shared
 from .._sync.lease import Lease
 from ..errors import RateQueueError
-from . import context
-from .clients import shallow_copy
-from .policy import Attempt, Policy, content_of
-from .urllib3_like import Held, ending, release_with_body
+from .attempt import Attempt
+from .outgoing import Outgoing
+from .patches import shallow_copy
+from .policy import Policy, content_of, is_repeatable
+from .urllib3_response import Held, edit, ending, release_with_body
+
+SendVia = Callable[[Any, requests.PreparedRequest], requests.Response]
+"""Sends a request through an adapter."""
 
 
 class LeasedAdapter(BaseAdapter):
@@ -33,7 +37,7 @@ class LeasedAdapter(BaseAdapter):
         self, request: requests.PreparedRequest, stream: bool = False, *args: Any, **kwargs: Any
     ) -> requests.Response:
         response = send(
-            self._policy, self._adapter, request, stream, lambda via: via.send(request, stream, *args, **kwargs)
+            self._policy, self._adapter, request, stream, lambda via, sent: via.send(sent, stream, *args, **kwargs)
         )
         response.connection = self  # type: ignore[assignment]  # Digest authentication resends through it.
         return response
@@ -98,13 +102,14 @@ def send(
     adapter: Any,
     request: requests.PreparedRequest,
     stream: bool,
-    send_via: Callable[[Any], requests.Response],
+    send_via: SendVia,
 ) -> requests.Response:
-    """Sends a request under a lease. ``send_via`` sends it through ``adapter`` or a copy of it."""
-    first = policy.attempt(request, request.method or "", request.url or "", content_of(request.body))
+    """Sends a request under a lease. ``send_via`` gets ``adapter`` and ``request``, or copies of them."""
+    outgoing = policy.plan(request, request.method or "", request.url or "", content_of(request.body))
+    first = outgoing.attempt
     lease = None if first is None else attempts.acquire(policy.client(Client, shared), first)
     if first is None or lease is None:
-        return send_via(adapter)
+        return _transmit(outgoing, adapter, request, send_via)
 
     client: Client = policy.client(Client, shared)
     sent = _Attempts(client, first, lease)
@@ -114,13 +119,19 @@ def send(
             adapter = shallow_copy(adapter)
             adapter.max_retries = shallow_copy(retry, _leased_retry(type(retry)))  # type: ignore[arg-type]
             adapter.max_retries.attempts = sent
-        with context.sending(policy, client._core.settings.urls, first.resource):
-            response = send_via(adapter)
+        response = _transmit(outgoing, adapter, request, send_via)
         reader = sent.held.receive(response.status_code, response.headers)
-        if stream and not reader.needs_error_body and hasattr(response.raw, "release_conn"):
+        usage_filter = outgoing.usage_filter(response.status_code, response.headers)
+        is_read = reader.needs_error_body or outgoing.error_bytes(response.status_code)
+        if stream and not is_read and hasattr(response.raw, "release_conn"):
             release_with_body(response.raw, reader, sent.held)
+            if usage_filter is not None:
+                edit(response.raw, b"", usage_filter)
+                response.headers.pop("content-length", None)
             return response
         reader.feed(response.content or b"")
+        if usage_filter is not None:
+            response._content = usage_filter.push(response.content or b"") + usage_filter.flush()
     except BaseException as error:
         sent.held.release(ending(error))
         if sent.rejection is not None:
@@ -129,3 +140,23 @@ def send(
         raise
     sent.held.release("eof")
     return response
+
+
+def _transmit(
+    outgoing: Outgoing, adapter: Any, request: requests.PreparedRequest, send_via: SendVia
+) -> requests.Response:
+    """Sends a request with its changes, and again if its response calls for other changes."""
+    while True:
+        changed = request
+        if (changes := outgoing.changes()) is not None:
+            changed = shallow_copy(request)
+            changed.headers = changes.headers(request.headers)
+            changed.body = request.body if changes.body is None else changes.body
+        with outgoing.sending():
+            response = send_via(adapter, changed)
+        # Redirects and authentication build their requests from it.
+        response.request = request
+        body = response.content if outgoing.error_bytes(response.status_code) else b""
+        if not outgoing.repeats(response.status_code, response.headers, body or b"", is_repeatable(request.body)):
+            return response
+        response.close()

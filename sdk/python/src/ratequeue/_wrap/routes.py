@@ -9,7 +9,7 @@ from urllib.parse import unquote, urlsplit
 from .._core.log import warn_once
 from .._providers.profiles import is_within
 from ..errors import ConfigurationError
-from . import context
+from . import layers
 from .policy import Policy
 
 _PORTS = {"http": 80, "https": 443}
@@ -61,13 +61,13 @@ def find(url: str) -> Optional[Policy]:
         _warn_about_subdomain(origin[1], {each.origin[1] for each in routes})
         return None
     policy = routes[max(matches, key=lambda each: len(each.segments))]
-    return None if context.has_passed(policy) else policy
+    return None if layers.has_passed(policy) else policy
 
 
 def _warn_about_subdomain(host: str, installed: set[str]) -> None:
     """An SDK may choose a host such as ``eu.api.openai.com`` itself. Its quota may be separate, so it stays unlimited."""
     parent = next((each for each in installed if is_within(host, each)), None)
-    if parent is not None and host not in installed and not context.has_passed_any():
+    if parent is not None and host not in installed and not layers.outer():
         warn_once(
             host, "requests to %s are not limited: install has %s, but not its subdomains. Add the URL", host, parent
         )

@@ -2,29 +2,23 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
-import ssl
 import weakref
-from collections.abc import Iterator
-from typing import Any, Optional
+from collections.abc import Mapping
+from typing import Any, Callable, Optional
 
 from urllib3._collections import HTTPHeaderDict
-from urllib3.exceptions import ConnectTimeoutError, MaxRetryError
+from urllib3.exceptions import MaxRetryError
 from urllib3.util import Retry
 
-from .._core.feedback import Ending
-from .._providers.response import ProviderResponse
-from .._runtime.collector import is_collecting
 from .._sync import attempts
 from .._sync.client import Client
 from .._sync.functions import shared
-from .._sync.lease import Lease
-from ..errors import RateQueueError
 from . import routes, signing
-from .clients import shallow_copy
-from .idle import IdleWatch
-from .policy import ERROR_BODY_MAX, Attempt, Request, content_of
+from .outgoing import Changes, Outgoing
+from .patches import shallow_copy
+from .policy import Policy, Request, content_of, is_repeatable
+from .urllib3_response import Held, edit, ending, release_with_body
 
 PARAMETERS = ("method", "url", "body", "headers", "retries", "redirect")
 """The first parameters of ``urlopen``."""
@@ -39,62 +33,6 @@ _POSITIONAL = (
     "preload_content",
 )
 """Instrumentation above the hook may pass all of these by position."""
-WRAPPERS_MAX = 5
-"""Depth to which an exception is searched for its cause."""
-
-
-class Held:
-    """An attempt and its lease."""
-
-    def __init__(self, client: Client, attempt: Attempt, lease: Lease) -> None:
-        self._client = client
-        self._attempt = attempt
-        self._lease = lease
-
-    def receive(self, status: int, headers: Any) -> ProviderResponse:
-        return attempts.receive(self._client, self._attempt, self._lease, status, headers)
-
-    def report_early(self) -> None:
-        self._attempt.report_early(self._lease)
-
-    def watch_reads(self, reader: ProviderResponse) -> IdleWatch:
-        return IdleWatch(self._lease, reader.has_events)
-
-    def release(self, ending: Ending) -> None:
-        self._lease._release(ending)
-
-    @property
-    def has_waited(self) -> bool:
-        return self._attempt.has_waited
-
-    @property
-    def finished(self) -> bool:
-        return self._lease.released
-
-    def discard(self, response: Any, error: Optional[BaseException]) -> None:
-        """Ends an attempt whose urllib3 response, if it has one, never reaches the application."""
-        if response is not None:
-            reader = self.receive(response.status, response.headers)
-            if reader.needs_error_body:
-                with contextlib.suppress(Exception):
-                    reader.feed(response.read(ERROR_BODY_MAX, decode_content=True) or response.data)
-        self.release("broken" if error is None else ending(error))
-
-
-def ending(error: BaseException) -> Ending:
-    """Returns how an exception ends an exchange. requests and urllib3 each wrap the cause."""
-    cause: Any = error
-    for _ in range(WRAPPERS_MAX):
-        if isinstance(cause, RateQueueError):
-            return "unused"
-        # A refused connection and a failed name lookup are kinds of ConnectTimeoutError.
-        if isinstance(cause, (ConnectTimeoutError, ssl.SSLCertVerificationError)):
-            return "unsent"
-        arguments = getattr(cause, "args", ())
-        cause = getattr(cause, "reason", None) or next(
-            (each for each in arguments if isinstance(each, Exception)), None
-        )
-    return "broken" if isinstance(error, Exception) else "closed"
 
 
 class _DiscardingRetry(Retry):
@@ -102,6 +40,8 @@ class _DiscardingRetry(Retry):
 
     held: weakref.ref[Held]
     """Weak, because the response keeps its ``Retry``."""
+    undo: Optional[Callable[[dict[str, Any]], dict[str, Any]]] = None
+    """Restores the application's body and headers in the arguments of the retry."""
 
     def increment(
         self, method: Any = None, url: Any = None, response: Any = None, error: Any = None, *args: Any, **kwargs: Any
@@ -115,6 +55,7 @@ class _DiscardingRetry(Retry):
             raise
         if held is not None:
             held.discard(response, error)
+        retry.undo = self.undo
         return retry
 
 
@@ -130,142 +71,106 @@ def hook(urlopen: Any) -> Any:
 
     def limited(pool: Any, *args: Any, **kwargs: Any) -> Any:
         given = {**dict(zip(_POSITIONAL, args)), **kwargs}
-        headers, retries = given.get("headers"), given.get("retries")
-        sent = pool.headers if headers is None else headers
-        held = _acquire(pool, given.get("method", ""), given.get("url", ""), given.get("body"), sent)
-        if held is None:
+        url = _absolute(pool, given.get("url", ""))
+        policy = routes.find(url)
+        if policy is None:
             return urlopen(pool, *args, **kwargs)
-        has_started = False
-        try:
-            if not isinstance(retries, Retry):
-                retries = Retry.from_int(retries, redirect=given.get("redirect", True), default=pool.retries)
-            changes = {"retries": shallow_copy(retries, _discarding(type(retries)))}  # type: ignore[arg-type]
-            changes["retries"].held = weakref.ref(held)
-            if held.has_waited and (signer := signing.botocore_signer(headers)):
-                changes["headers"] = signer.renewed(headers, signer.create())
+
+        def send(changes: dict[str, Any]) -> Any:
             # Each argument stays positional or named, because instrumentation below this hook may rely on that.
             first = [changes.pop(name, value) for name, value in zip(PARAMETERS, args)]
-            has_started = True
-            response = urlopen(pool, *first, *args[len(first) :], **{**kwargs, **changes})
-            if held.finished:  # The response is that of a later attempt.
-                return response
-            reader = held.receive(response.status, response.headers)
-            if not given.get("preload_content", True) and response.length_remaining != 0:
-                release_with_body(response, reader, held)
-                return response
-            reader.feed(response.data or b"")
-        except BaseException as error:
-            held.release(ending(error) if has_started else "unused")
-            raise
-        held.release("eof")
-        return response
+            return urlopen(pool, *first, *args[len(first) :], **{**kwargs, **changes})
+
+        undo = getattr(given.get("retries"), "undo", None)
+        return _Call(pool, given, {} if undo is None else undo(given), send).run(policy, url)
 
     return limited
 
 
-def _acquire(pool: Any, method: str, url: str, body: Any, headers: Any) -> Optional[Held]:
+def _absolute(pool: Any, url: str) -> str:
     # Only a request to a forwarding proxy has an absolute URL.
-    if url.startswith("/"):
-        host = f"[{pool.host}]" if ":" in pool.host else pool.host
-        url = f"{pool.scheme}://{host}:{pool.port or ''}{url}"
-    policy = routes.find(url)
-    if policy is None:
-        return None
-    texts = {signing.text(name): signing.text(value) for name, value in headers.items()}
-    request = Request(method.upper(), url, HTTPHeaderDict(texts), content_of(body))
-    attempt = policy.attempt(request, request.method, url, request.content)
-    client: Client = policy.client(Client, shared)
-    lease = None if attempt is None else attempts.acquire(client, attempt)
-    return None if attempt is None or lease is None else Held(client, attempt, lease)
+    host = f"[{pool.host}]" if ":" in pool.host else pool.host
+    return f"{pool.scheme}://{host}:{pool.port or ''}{url}" if url.startswith("/") else url
 
 
-def release_with_body(raw: Any, reader: ProviderResponse, held: Held) -> None:
-    """Inspects a streamed urllib3 response, and releases the lease when the body ends or the response is closed or dropped."""
-    kind = type(raw)
-    vars(raw).setdefault("_ratequeue", {})[kind] = _Body(raw, reader, held)
-    raw.__class__ = _inspecting(kind)  # type: ignore[arg-type]
+class _Call:
+    """One call of ``urlopen``. ``changes`` replace some of the ``given`` arguments, and ``send`` takes such changes."""
 
+    def __init__(
+        self, pool: Any, given: dict[str, Any], changes: dict[str, Any], send: Callable[[dict[str, Any]], Any]
+    ) -> None:
+        given = {**given, **changes}
+        self._changes = changes
+        self._send = send
+        self._method = given.get("method", "").upper()
+        self._body = given.get("body")
+        self._headers = pool.headers if given.get("headers") is None else given["headers"]
+        self._is_preloaded = given.get("preload_content", True)
+        retries = given.get("retries")
+        if not isinstance(retries, Retry):
+            retries = Retry.from_int(retries, redirect=given.get("redirect", True), default=pool.retries)
+        self._retries = shallow_copy(retries, _discarding(type(retries)))  # type: ignore[arg-type]
+        self._has_started = False
 
-_HANDLERS = {
-    **dict.fromkeys(("read", "read1"), "read"),
-    **dict.fromkeys(("stream", "read_chunked"), "iterate"),
-    **dict.fromkeys(("release_conn", "drain_conn", "close"), "close"),
-}
-"""The method of :class:`_Body` for each method of a response."""
-
-
-@functools.lru_cache(maxsize=64)
-def _inspecting(kind: type[Any]) -> type[Any]:
-    """Returns a subclass whose methods go through a :class:`_Body`. A response under two leases gets two such layers."""
-
-    def method(name: str) -> Any:
-        def call(raw: Any, *args: Any, **kwargs: Any) -> Any:
-            body = raw._ratequeue[kind]
-            original = body.overridden.get(name) or getattr(kind, name).__get__(raw)
-            return getattr(body, _HANDLERS[name])(raw, original, *args, **kwargs)
-
-        return call
-
-    methods = {name: method(name) for name in _HANDLERS if hasattr(kind, name)}
-    return type(kind.__name__, (kind,), {"__module__": kind.__module__, **methods})
-
-
-class _Body:
-    """Inspects one urllib3 response. It has no reference to that, so dropping the response drops the lease at once."""
-
-    def __init__(self, raw: Any, reader: ProviderResponse, held: Held) -> None:
-        self.overridden = {name: vars(raw).pop(name, None) for name in _HANDLERS if hasattr(type(raw), name)}
-        self._reader = reader
-        self._held = held
-        self._idle = held.watch_reads(reader)
-        # The methods call each other, and urllib3 releases the connection before it returns the last chunk.
-        self._inside = False
-
-    def _call(self, function: Any, *args: Any, **kwargs: Any) -> Any:
-        self._inside = True
-        self._idle.read_started()
+    def run(self, policy: Policy, url: str) -> Any:
+        texts = HTTPHeaderDict([(signing.text(name), signing.text(value)) for name, value in self._headers.items()])
+        request = Request(self._method, url, texts, content_of(self._body))
+        outgoing = policy.plan(request, request.method, url, request.content)
+        client: Client = policy.client(Client, shared)
+        lease = None if outgoing.attempt is None else attempts.acquire(client, outgoing.attempt)
+        if outgoing.attempt is None or lease is None:
+            return self._transmit(outgoing, None)[0]
+        held = Held(client, outgoing.attempt, lease)
         try:
-            chunk = function(*args, **kwargs)
+            return self._exchange(outgoing, held)
         except BaseException as error:
-            self._held.release(ending(error))
+            held.release(ending(error) if self._has_started else "unused")
             raise
-        finally:
-            self._inside = False
-            self._idle.read_ended()
-        if chunk:
-            self._reader.feed(chunk)
-            self._held.report_early()
-        return chunk
 
-    def read(self, raw: Any, original: Any, amt: Optional[int] = None, *args: Any, **kwargs: Any) -> Any:
-        if self._inside or self._held.finished:
-            return original(amt, *args, **kwargs)
-        chunk = self._call(original, amt, *args, **kwargs)
-        # After the last byte has arrived, a decoder may still hold more than was asked for.
-        if raw.isclosed() and (len(chunk or b"") != amt or "content-encoding" not in raw.headers):
-            self._held.release("eof")
-        return chunk
+    def _exchange(self, outgoing: Outgoing, held: Held) -> Any:
+        self._retries.held = weakref.ref(held)
+        if held.has_waited and (signer := signing.botocore_signer(self._headers)):
+            self._changes["headers"] = self._headers = signer.renewed(self._headers, signer.create())
+        response, start = self._transmit(outgoing, held)
+        if held.finished:  # The response is that of a later attempt.
+            return response
+        reader = held.receive(response.status, response.headers)
+        reader.feed(start)
+        if self._is_preloaded or response.length_remaining == 0:
+            reader.feed(response.data or b"")
+            held.release("eof")
+        else:
+            release_with_body(response, reader, held)
+        usage_filter = outgoing.usage_filter(response.status, response.headers)
+        if start or usage_filter:
+            edit(response, start, usage_filter)
+        return response
 
-    def iterate(self, raw: Any, original: Any, *args: Any, **kwargs: Any) -> Any:
-        chunks = original(*args, **kwargs)
-        return chunks if self._inside else self._inspected(chunks)
+    def _transmit(self, outgoing: Outgoing, held: Optional[Held]) -> tuple[Any, bytes]:
+        """Returns the response that counts, and the start of its body if that has been taken out of it."""
+        while True:
+            changes, edits = dict(self._changes), outgoing.changes()
+            self._retries.undo = edits and functools.partial(_original, outgoing.found, self._body, edits.body)
+            if edits is not None:
+                changes["headers"] = edits.headers(self._headers)
+                changes["body"] = self._body if edits.body is None else edits.body
+            if held is not None or edits is not None:
+                changes["retries"] = self._retries
+            self._has_started = True
+            response = self._send(changes)
+            if held is not None and held.finished:
+                return response, b""
+            size = outgoing.error_bytes(response.status)
+            start = response.read(size, decode_content=True) if size and not self._is_preloaded else b""
+            body = response.data if size and self._is_preloaded else start
+            if not outgoing.repeats(response.status, response.headers, body or b"", is_repeatable(self._body)):
+                return response, start
+            response.close()
+            response.release_conn()
 
-    def _inspected(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
-        while (chunk := self._call(next, chunks, None)) is not None:
-            yield chunk
-        self._held.release("eof")
 
-    def close(self, raw: Any, original: Any) -> None:
-        # A finalizer must not block. The lease has its own, which releases it in the background.
-        is_dropped = is_collecting() or hasattr(raw, "_finalizing")
-        if self._inside or self._held.finished or is_dropped:
-            original()
-            return
-        try:
-            # Only the body of an error shows whether to pause.
-            if self._reader.needs_error_body:
-                with contextlib.suppress(Exception):
-                    self._call(raw.read, ERROR_BODY_MAX, decode_content=True)
-            self._call(original)
-        finally:
-            self._held.release("closed")
+def _original(found: Mapping[str, str], body: Any, sent: Optional[bytes], given: dict[str, Any]) -> dict[str, Any]:
+    """Returns the application's headers and body for a retry. After a redirect, the retry may have no body."""
+    if sent is None or given.get("body") is not sent:
+        return {"headers": Changes(found).headers(given["headers"])}
+    return {"headers": Changes(found, content_of(body)).headers(given["headers"]), "body": content_of(body)}

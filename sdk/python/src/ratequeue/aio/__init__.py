@@ -25,7 +25,9 @@ from .._core.feedback import Observation
 from .._core.local import Local, local
 from .._core.names import name_part
 from .._core.wire import Load
+from .._cost import CostDetails
 from .._limited import current_lease
+from .._release_info import ReleaseInfo
 from .._remaining import LimitStatus
 from .._wrap.clients import wrap, wrap_pool
 from .._wrap.context import options
@@ -52,6 +54,7 @@ __all__ = [
     "AuthError",
     "ConfigurationError",
     "Conflict",
+    "CostDetails",
     "IncompleteReport",
     "Installation",
     "Lease",
@@ -66,6 +69,7 @@ __all__ = [
     "QueueFull",
     "RateQueueError",
     "Rejected",
+    "ReleaseInfo",
     "Resources",
     "Templates",
     "Unavailable",

@@ -70,6 +70,7 @@ def release(core: Core, lease: LeaseView, feedback: Feedback, valid_until: float
     except Unavailable as error:
         if OUTBOX.retry(lease.id, error.retry_after or 0.0):
             return not lost
+        lease.settle({})
         start = core.clock() + (error.retry_after or 0.0)
         if until - start > RESPONSE_TIME_MIN:
             yield Background(functools.partial(_release_later, core, lease, feedback, start, until, lost, valid_until))
@@ -87,6 +88,7 @@ def release_all(core: Core, releases: Sequence[Release]) -> Flow[None]:
     except Unavailable as error:
         if left := [release for release in left if not OUTBOX.retry(release.lease.id)]:
             for release in left:
+                release.lease.settle({})
                 OUTBOX.retry_until(core, release, core.clock() + release.lease.expires_in)
             others = f" and {len(left) - 1} more" if len(left) > 1 else ""
             log.warning(_NOT_RELEASED, left[0].lease.id + others, error)
@@ -122,8 +124,7 @@ def _release_batch(core: Core, releases: list[Release], seconds: float) -> Flow[
             log_warning(subject, warning)
         if item.get("status") == 200 and (item.get("state") in ("released", "cancelled") or release.feedback.unused):
             OUTBOX.remove(release.lease.id)
-            if isinstance(item.get("spend"), int):
-                release.lease.spend = item["spend"]
+            release.lease.settle(item)
         else:
             left.append(release)
     return left
@@ -136,31 +137,35 @@ def send_release(core: Core, lease: LeaseView, feedback: Feedback, seconds: floa
     while True:
         try:
             response = yield from core.send(wire.release(lease.id, feedback.fields()), seconds, until)
-        except LeaseLost as error:
-            if error.code == "lease-not-found":
-                OUTBOX.lose(lease.id, "the server no longer knows the lease")
-                return True
-            OUTBOX.remove(lease.id)
-            log.log(level, "lease %s ended before its work did: %s", lease.id, error)
-            return False
+        except Unavailable:
+            raise
         except RateQueueError as error:
             if feedback and _rejects_feedback(error):
                 feedback = _reduce(core, lease, feedback, error)
                 continue
-            if isinstance(error, Unavailable):
-                raise
-            if not OUTBOX.lose(lease.id, error):
-                log.log(level, _NOT_RELEASED, lease.id, error)
-            return True
+            return _give_up(lease, error, level)
 
         OUTBOX.remove(lease.id)
-        if lease.spend is not None:
-            lease.spend = responses.final_spend(response, lease.spend)
-        state = responses.release_state(response)
-        if state in (None, "released", "cancelled") or feedback.unused:
+        lease.settle(body := responses.released(response))
+        state = body.get("state")
+        if state in ("released", "cancelled") or not isinstance(state, str) or feedback.unused:
             return True
         log.log(level, "lease %s ended before its work did (%s)", lease.id, state)
         return False
+
+
+def _give_up(lease: LeaseView, error: RateQueueError, level: int) -> bool:
+    """Ends a release that the server has rejected. Returns False if the lease had been lost."""
+    was_lost = isinstance(error, LeaseLost) and error.code != "lease-not-found"
+    if was_lost:
+        OUTBOX.remove(lease.id)
+        log.log(level, "lease %s ended before its work did: %s", lease.id, error)
+    elif isinstance(error, LeaseLost):
+        OUTBOX.lose(lease.id, "the server no longer knows the lease")
+    elif not OUTBOX.lose(lease.id, error):
+        log.log(level, _NOT_RELEASED, lease.id, error)
+    lease.settle({})
+    return not was_lost
 
 
 def _release_later(

@@ -1,0 +1,236 @@
+"""One HTTP attempt of a limited request, from its acquire to its release."""
+
+from __future__ import annotations
+
+import functools
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any, NamedTuple, Optional
+from urllib.parse import unquote
+
+from .._billing import Bill
+from .._core.feedback import Ending, Feedback
+from .._core.log import log, warn_once
+from .._core.names import has_model, needs_model, with_lane, with_model
+from .._core.responses import LeaseView
+from .._core.state import Core
+from .._core.wire import (
+    DEFAULT_LANE,
+    AcquireRequest,
+    Load,
+    Reservation,
+    check_lane,
+    check_load,
+    total,
+    without_reservation,
+)
+from .._cost import Cost, CostDetails, with_spend
+from .._lease import BaseLease
+from .._providers import profiles, work
+from .._providers.estimates import Estimates
+from .._providers.exchange import Exchange
+from .._providers.request import ProviderRequest
+from .._providers.response import ProviderResponse
+from .._release_info import OnRelease, describe
+from ..errors import ConfigurationError
+from . import layers, proxies
+from .controls import Controls
+
+
+class Terms(NamedTuple):
+    """The settings that apply to one request."""
+
+    options: Mapping[str, Any]
+    """The options of its acquires."""
+    controls: Controls
+    on_release: Sequence[OnRelease]
+    cost: Optional[Cost]
+
+
+class Attempt:
+    """One HTTP attempt: its resource and load, and the feedback that its response gives to its lease."""
+
+    exchange: Exchange
+    """Set by :meth:`start`."""
+
+    def __init__(
+        self,
+        request: ProviderRequest,
+        resource: str,
+        load: Optional[Load],
+        terms: Terms,
+        pooled: bool = False,
+    ) -> None:
+        model = (request.model_or_stand_in if needs_model(resource) else request.model) if has_model(resource) else None
+        self.request = request
+        self.for_tokens: Optional[ProviderRequest] = None
+        """The same request with its provider's profile, for a resource that rejects the load of plain HTTP."""
+        self._given = load
+        self.resource = with_model(resource, model.name if model else None)
+        self.optional = model is not None and model.optional
+        """True if the request is sent without a lease when its resource does not exist."""
+        self.terms = terms
+        self.options = terms.options
+        self.pooled = pooled
+        self.estimated = load is None
+        self.may_skip_lease = self.estimated and model is not None and request.is_limited_separately
+        """True if the resource stands for a model whose quotas do not count the request."""
+        self.may_reserve = False
+        """True if :attr:`maximum` exceeds the estimate."""
+        self._reservation: Optional[Reservation] = None
+        self.capped = False
+        self.assumes_no_cap = False
+        """True if an unknown resource is taken to have no cap for which the maximum must be reserved."""
+        self.lease: Optional[LeaseView] = None
+        self.nodes: Sequence[str] = ()
+        """The URLs of the cluster that has granted :attr:`lease`."""
+        self.learned: Optional[Estimates] = None
+        self.has_waited = False
+        """True if the request's credentials may have expired in the queue."""
+        self.spares_health = False
+        """True if the response has paused the resource, or is a proxy's rejection for a budget."""
+
+    @property
+    def has_prompt(self) -> bool:
+        return self.request.has_prompt
+
+    @property
+    def _only_reads(self) -> bool:
+        return self.request.method in profiles.data()["billing"]["unpriced_load"]["methods"]
+
+    @property
+    def maximum(self) -> int:
+        """The most output that an estimated request can generate, or 0 if it states no maximum."""
+        return (self.request.prompt.maximum or 0) if self.estimated and self.request.generates else 0
+
+    def again(self) -> Attempt:
+        """Returns the next attempt of the same request."""
+        return Attempt(self.request, self.resource, self._given, self.terms)
+
+    def on(self, resource: str, provider: str, url: str, own_model: bool = False) -> Attempt:
+        """Returns an attempt of the same request at a deployment of a pool. ``own_model`` looks for the model in ``url``."""
+        request = self.request.at(profiles.named(provider), url, own_model)
+        return Attempt(request, with_lane(resource, self.options["lane"]), self._given, self.terms, pooled=True)
+
+    def estimates(self, core: Core) -> Estimates:
+        return core.learned(self.resource, Estimates)
+
+    @staticmethod
+    def largest_load(core: Core, attempts: Sequence[Attempt]) -> Load:
+        return max((attempt._load(core) for attempt in attempts), key=total)
+
+    def _load(self, core: Core) -> Load:
+        if self._given is not None:
+            return self._given
+        if not self.has_prompt:
+            return {} if self.request.format else 1
+        estimates, view = self.estimates(core), core.known.get(self.resource)
+        estimate = estimates.load(self.request, view or ({"limits": {}} if self.assumes_no_cap else None))
+        load = estimates.capped(estimate, view, core.clock())
+        self.capped = load != estimate
+        return load
+
+    def acquire_fields(self, core: Core, load: Load) -> dict[str, Any]:
+        """Returns the fields of the acquire that only an HTTP request has."""
+        fields = {}
+        if self.request.format:
+            lane = DEFAULT_LANE if self.options["lane"] is None else unquote(check_lane(self.options["lane"]))
+            fields = work.acquire_fields(self.request, load, self.estimated, self.estimates(core), lane)
+        if (paid := layers.paid(layers.of_cluster(core.settings.urls))) is not None:
+            fields["paid"] = paid
+        return fields
+
+    @property
+    def pays(self) -> bool:
+        """True if the lease is billed for money."""
+        return self.lease is not None and (self.lease.spend is not None or self.terms.cost is not None)
+
+    @property
+    def is_billed(self) -> bool:
+        return self.pays or (self.lease is not None and self.lease.is_billed)
+
+    def needs_empty_load(self, error: ConfigurationError) -> bool:
+        """Returns True if a resource that needs dimensions has rejected the default load of a request that only reads."""
+        return self.estimated and self._only_reads and error.field == "load"
+
+    def switch_to_tokens(self, error: ConfigurationError) -> bool:
+        """Switches to :attr:`for_tokens` if a resource that needs dimensions has rejected the load. Returns True then."""
+        # A request that only reads has already replaced its load of 1 with an empty one.
+        if self.for_tokens is None or self._only_reads or error.field != "load":
+            return False
+        self.request, self.for_tokens = self.for_tokens, None
+        return True
+
+    def start(self, core: Core, load: Load, lease: BaseLease[Any]) -> None:
+        """Records that the lease was granted for ``load``. However the lease ends, it then reports this attempt."""
+        # Plain HTTP learns nothing, and its resources must not evict those that do.
+        estimates = self.estimates(core) if self.request.format else Estimates()
+        self._reservation = load if isinstance(load, Reservation) else None
+        load = without_reservation(load)
+        self.lease, self.nodes, self.learned = lease._state.grant.view, core.settings.urls, estimates
+        lane, has_cost = lease.lane if self.is_billed else None, self.terms.cost is not None
+        self.exchange = Exchange(
+            self.request, self.resource, load, estimates, self.estimated, self.pays, lane, has_cost
+        )
+        self.exchange.view = core.known.get(self.resource)
+        lease._state.read_response = functools.partial(self._finish, lease._state.request, self.lease)
+
+    def receive(self, status: int, headers: Mapping[str, str]) -> ProviderResponse:
+        return self.exchange.receive(status, headers, time.time())
+
+    def report_early(self, lease: BaseLease[Any]) -> None:
+        """Sends the feedback that should not wait for the release, once it is known."""
+        if (feedback := self.exchange.early()) is not None:
+            lease._state.add_feedback(feedback, defer=False)
+
+    def _finish(self, acquire: AcquireRequest, lease: LeaseView, ending: Ending) -> Feedback:
+        """Returns the usage, the bill, the outcome and the headers for the release."""
+        feedback = self._with_cost(self._usage(ending))
+        if self.exchange.response is not None:
+            feedback = replace(feedback, paid=proxies.paid_in(self.exchange.response.headers))
+        if self.terms.on_release:
+            lease.observers.append(functools.partial(self._notify, acquire, lease, feedback))
+        return feedback
+
+    def _usage(self, ending: Ending) -> Feedback:
+        feedback = self.exchange.finish(ending)
+        if self.is_billed and feedback.outcome == "ok":
+            self.exchange.warn_about_bill()
+        response = self.exchange.response
+        is_over_budget = response is not None and "ratequeue-budget" in response.headers
+        self.spares_health = feedback.outcome == "throttled" or is_over_budget
+        try:
+            if feedback.used is not None:
+                check_load("used", feedback.used)
+        except ConfigurationError as error:
+            warn_once("invalid usage", "ignoring the usage in a response, so its load stays charged: %s", error)
+            feedback = replace(feedback, used=None)
+        if self._reservation is not None and not isinstance(feedback.used, int):
+            # An unknown output costs its estimate. Otherwise ten closed streams could use up the quota.
+            feedback = replace(feedback, used={**self._reservation.estimate, **(feedback.used or {})})
+        return feedback
+
+    @property
+    def _model(self) -> Optional[str]:
+        return self.request.model.name if self.request.model else None
+
+    def _with_cost(self, feedback: Feedback) -> Feedback:
+        cost, response = self.terms.cost, self.exchange.response
+        if cost is None or (items := self.exchange.items_for_cost(feedback)) is None:
+            return feedback
+        bill = (response and response.bill) or Bill()
+        headers = {name.lower(): value for name, value in response.headers.items()} if response else {}
+        details = CostDetails(bill.service_tier, bill.model, bill.usage, response.status if response else None, headers)
+        # The application's own requests are no part of this one.
+        with layers.inside(()):
+            return with_spend(feedback, cost, self.resource, self._model, items, details)
+
+    def _notify(self, acquire: AcquireRequest, lease: LeaseView, feedback: Feedback, result: Mapping[str, Any]) -> None:
+        info = describe(acquire, lease, self._model, feedback, result)
+        for on_release in self.terms.on_release:
+            try:
+                with layers.inside(()):
+                    on_release(info)
+            except Exception:
+                log.exception("on_release has failed for lease %s", lease.id)

@@ -1,0 +1,128 @@
+"""The changes that one layer makes to a request, and the reasons to send it again under the same lease.
+
+    RateQueue- headers   are removed. The proxy gets the tenant and the budgets that are already charged.
+    a chat stream        asks for its usage, if its lease is billed.
+
+A request is sent again if the proxy turns out to need its tenant, and if the provider rejects the request for the usage. Each
+happens at most once. The application's own request object is never changed.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
+from typing import Any, NamedTuple, Optional
+
+from .._providers import stream_usage
+from .._providers.stream_usage import UsageFilter
+from . import controls, layers, proxies
+from .attempt import Attempt, Terms
+from .signing import text
+
+
+class Changes(NamedTuple):
+    own_headers: Mapping[str, str]
+    """Replace all ``RateQueue-`` headers."""
+    body: Optional[bytes] = None
+    stream_options: Optional[Mapping[str, Any]] = None
+    """The member that ``body`` has gained."""
+
+    def headers(self, given: Any) -> Any:
+        """Returns a changed copy of the headers of any library."""
+        changed = given.copy() if hasattr(given, "copy") else dict(given)
+        for name in list(given):
+            if text(name).lower().startswith("ratequeue-"):
+                changed.pop(name, None)
+            elif self.body is not None and text(name).lower() == "content-length":
+                changed[name] = str(len(self.body))
+        changed.update(self.own_headers)
+        return changed
+
+
+class Outgoing:
+    """One request at one layer. ``found`` has the ``RateQueue-`` headers among its ``headers``."""
+
+    def __init__(
+        self,
+        policy: object,
+        url: str,
+        headers: Mapping[str, Any],
+        found: Mapping[str, str],
+        terms: Terms,
+        attempt: Optional[Attempt],
+    ) -> None:
+        self._policy = policy
+        self._url = url
+        self._headers = headers
+        self.found = found
+        self._terms = terms
+        self.attempt = attempt
+        self._names_tenant = False
+        self._asks_for_usage = False
+        self._was_usage_rejected = False
+
+    def _layer(self) -> layers.Layer:
+        layer, attempt = layers.Layer(self._policy, self._terms.options, self._terms.controls), self.attempt
+        return layer if attempt is None else layer._replace(lease=attempt.lease, nodes=attempt.nodes, pays=attempt.pays)
+
+    def sending(self) -> AbstractContextManager[None]:
+        """Tells the inner layers that this one has been applied, and which lease it took."""
+        return layers.inside([*layers.outer(), self._layer()])
+
+    def changes(self) -> Optional[Changes]:
+        """Returns the changes for the next transmission, or None if there are none."""
+        self._names_tenant = self._names_tenant or proxies.is_known(self._url)
+        own = self._headers_for_proxy() if self._names_tenant else {}
+        options = self._stream_options()
+        self._asks_for_usage = options is not None
+        if options is not None and self.attempt is not None:
+            return Changes(own, stream_usage.body_with(self.attempt.request, options), options)
+        return Changes(own) if own or self.found else None
+
+    def _headers_for_proxy(self) -> dict[str, str]:
+        stack = [*layers.outer(), self._layer()]
+        payer = next((layer for layer in stack if layer.pays), stack[-1])
+        headers, paid = controls.headers_of(payer.options), layers.paid(stack)
+        return headers if paid is None else {**headers, proxies.PAID: json.dumps(paid)}
+
+    def _stream_options(self) -> Optional[dict[str, Any]]:
+        attempt = self.attempt
+        if attempt is None or attempt.learned is None or not attempt.is_billed or not attempt.exchange.reads_usage:
+            return None
+        if self._was_usage_rejected or attempt.learned.rejects_stream_options:
+            return None
+        return stream_usage.options_for(attempt.request, self._url, self._headers)
+
+    @property
+    def may_repeat(self) -> bool:
+        return self._asks_for_usage or self._could_name_tenant
+
+    @property
+    def _could_name_tenant(self) -> bool:
+        options = self._terms.options
+        return not self._names_tenant and (options["lane"] is not None or bool(options.get("metadata")))
+
+    def error_bytes(self, status: int) -> int:
+        """Returns how many bytes of the response's body :meth:`repeats` needs."""
+        return stream_usage.error_bytes(status) if self._asks_for_usage else 0
+
+    def repeats(self, status: int, headers: Mapping[str, str], body: bytes, is_repeatable: bool) -> bool:
+        """Learns from a response. Returns True if it must be discarded, and the request sent with new :meth:`changes`."""
+        if proxies.has_responded(headers):
+            proxies.remember(self._url)
+            if is_repeatable and self._could_name_tenant and proxies.lacks_tenant(status, headers):
+                self._names_tenant = True
+                return True
+        if self._asks_for_usage and stream_usage.is_rejection(status, body):
+            self._was_usage_rejected = True
+            return True
+        # An error that merely quotes the body must not turn off the usage of other requests.
+        if self._was_usage_rejected and 200 <= status < 300 and self.attempt and self.attempt.learned:
+            self.attempt.learned.rejects_stream_options = True
+        return False
+
+    def usage_filter(self, status: int, headers: Mapping[str, str]) -> Optional[UsageFilter]:
+        """Returns the filter for a response that has a chunk which the application did not ask for."""
+        is_stream = self._asks_for_usage and "text/event-stream" in headers.get("content-type", "").lower()
+        return UsageFilter() if is_stream and 200 <= status < 300 else None
