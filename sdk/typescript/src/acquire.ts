@@ -35,7 +35,7 @@ const LAST_POLL_MS = 1000;
 /** After an interrupted long poll, the next one is this fraction as long. */
 const SHORTEN_TO = 0.75;
 /** The server's default wait in the queue. An acquire without a timeout retries an overloaded node for as long. */
-const DEFAULT_WAIT_MS = 600_000;
+export const DEFAULT_WAIT_MS = 600_000;
 /** A queue position that ends after this long without a poll has probably ended for that reason. */
 const SILENT_MS = 14_000;
 /** A grant is extended before use if less than this fraction of its time is certain to be left. */
@@ -45,7 +45,18 @@ const ACQUIRE_BATCH = "/v1/acquire:batch";
 /** The server's default. */
 const PRIORITY = 5;
 
+/** The fields of an acquire that only a limited `fetch` sets. */
+export interface Terms {
+  /** The most that the request can use, by dimension. */
+  earmark?: Readonly<Record<string, number>> | undefined;
+  /** The prices of which one must cover work that its load does not show. */
+  priced_by?: readonly string[] | undefined;
+  /** The budgets that another lease has charged for this request. */
+  paid?: readonly string[] | undefined;
+}
+
 export interface PoolOptions extends AcquireOptions {
+  terms?: Terms;
   /** All resources of a pool of deployments, of which one request may have left some out. */
   wholePool?: readonly string[];
   /** Set if the call began before this acquire. */
@@ -56,8 +67,9 @@ export interface Grant {
   view: LeaseView;
   /** The client's time until which the lease is certainly valid. */
   validUntil: number;
-  /** The unparsed `RateLimit` header. */
+  /** The unparsed headers `RateLimit` and `RateLimit-Policy`. */
   rateLimit?: string | undefined;
+  rateLimitPolicy?: string | undefined;
   /** True if the client has sent an extend, after which `unused` needs `extended`. */
   mayBeExtended?: boolean;
   /** Set on a lease that `onUnavailable` granted. Frees its share of the local limits, and debits its usage. */
@@ -71,6 +83,11 @@ export interface Grant {
 export function validUntil(reply: Reply): number {
   const ttl = leaseOf(reply).expires_in_ms ?? 0;
   return reply.sentAt + ttl - Math.min(ttl / 4, 50 + ttl * 0.0004);
+}
+
+function grantOf(view: LeaseView, reply: Reply): Grant {
+  const { rateLimit, rateLimitPolicy } = reply;
+  return { view, validUntil: validUntil(reply), rateLimit, rateLimitPolicy };
 }
 
 export class Acquisition {
@@ -131,12 +148,13 @@ export class Acquisition {
     const isPool = this.resources.length > 1;
     const body = {
       any_of: isPool ? this.resources : undefined,
-      lane: this.lane === "default" ? undefined : this.lane,
+      lane: options.lane == null ? undefined : this.lane,
       load: this.load,
       wait_ms: this.timeoutMs,
       priority: this.#priority,
       ttl_ms: this.ttlMs,
       metadata: metadata === undefined ? undefined : validate.checkMetadata(metadata),
+      ...options.terms,
     };
     this.key = idempotencyKey == null ? randomUUID() : validate.checkIdempotencyKey(idempotencyKey);
     this.#hasGivenKey = idempotencyKey === this.key;
@@ -228,9 +246,10 @@ export class Acquisition {
     if ("failure" in reply || reply.status !== 200 || this.signal.aborted) return undefined;
     this.cluster.recordReply(this.#call, reply);
     const view = this.#read(reply);
-    const until = validUntil(reply);
-    if (view.state !== "held" || until - now() <= (view.expires_in_ms ?? 0) * CONFIRM_BELOW) return undefined;
-    return { view, validUntil: until, rateLimit: reply.rateLimit };
+    const grant = grantOf(view, reply);
+    const isUsable =
+      view.state === "held" && grant.validUntil - now() > (view.expires_in_ms ?? 0) * CONFIRM_BELOW;
+    return isUsable ? grant : undefined;
   }
 
   /** Returns true if the grant has lapsed unseen, or if the server dropped the waiter because it was silent. */
@@ -270,7 +289,7 @@ export class Acquisition {
         }
         const view = this.#read(reply);
         if (view.state === "held") {
-          grant = { view, validUntil: validUntil(reply), rateLimit: reply.rateLimit };
+          grant = grantOf(view, reply);
           break;
         }
         this.#polledAt = reply.sentAt;
@@ -363,7 +382,9 @@ export class Acquisition {
   }
 
   /** Extends a lease of which little is certain to be left, as after a long poll. */
-  async #confirm({ view, validUntil: until, rateLimit }: Grant, budgetMs: number): Promise<Grant> {
+  async #confirm(grant: Grant, budgetMs: number): Promise<Grant> {
+    const { view } = grant;
+    let until = grant.validUntil;
     const left = until - now();
     if (left < (view.expires_in_ms ?? 0) * CONFIRM_BELOW) {
       this.#mayBeExtended = true;
@@ -379,7 +400,7 @@ export class Acquisition {
     }
     if (until <= now()) throw new LeaseLost(`${this.name}: the lease expired before use. Raise ttlMs.`);
     this.signal.throwIfAborted();
-    return { view, validUntil: until, rateLimit, mayBeExtended: this.#mayBeExtended };
+    return { ...grant, validUntil: until, mayBeExtended: this.#mayBeExtended };
   }
 
   #forget(error?: RateQueueError): void {

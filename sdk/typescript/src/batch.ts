@@ -206,7 +206,11 @@ export class Batcher {
     if (items.length === chunk.length && items.every(hasStatus)) {
       const results = items.map((item, index): [Pending, Result] => {
         const rateLimit = typeof item.ratelimit === "string" ? item.ratelimit : undefined;
-        return [chunk[index] as Pending, { ...reply, status: item.status, rateLimit, body: item }];
+        const rateLimitPolicy = typeof item.ratelimit_policy === "string" ? item.ratelimit_policy : undefined;
+        return [
+          chunk[index] as Pending,
+          { ...reply, status: item.status, rateLimit, rateLimitPolicy, body: item },
+        ];
       });
       return new Map(results);
     }
@@ -227,7 +231,7 @@ function isTransient(status: number): boolean {
   return status === 408 || status === 429 || (status >= 500 && status !== 501);
 }
 
-function hasStatus(item: unknown): item is { status: number; ratelimit?: unknown } {
+function hasStatus(item: unknown): item is Record<string, unknown> & { status: number } {
   return isObject(item) && typeof item.status === "number";
 }
 

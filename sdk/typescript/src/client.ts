@@ -1,23 +1,17 @@
-import { AsyncLocalStorage } from "node:async_hooks";
-import { Acquisition, HOLD_MS } from "./acquire.js";
+import { Acquisition, HOLD_MS, type PoolOptions } from "./acquire.js";
+import { expectBlock, noteLimitedFetch, runInBlock } from "./blocks.js";
 import { Cluster } from "./cluster.js";
 import { dailyUsage } from "./daily-usage.js";
 import type { Deployment } from "./deployments.js";
+import { outwaitEarmarks } from "./earmarks.js";
 import { Blocked, ConfigurationError } from "./errors.js";
 import { Estimator } from "./estimator.js";
 import { Fallback } from "./fallback.js";
-import {
-  type Fetch,
-  type FetchOptions,
-  type Layer,
-  limitedFetch,
-  overridden,
-  REQUEST_OPTIONS,
-} from "./fetch.js";
-import { bindSteps } from "./generators.js";
+import { type Fetch, type FetchOptions, type Layer, limitedFetch } from "./fetch.js";
 import { Holder, holders, installExitHooks } from "./holder.js";
 import { type Installation, install } from "./install.js";
 import { Lease } from "./lease.js";
+import { runWithOptions, withEnclosing } from "./options.js";
 import { LongPolls } from "./polls.js";
 import type { Memory } from "./pool.js";
 import { estimateBehind } from "./providers/maximum.js";
@@ -37,7 +31,7 @@ import type {
   Target,
   TryAcquireOptions,
 } from "./types.js";
-import { checkDuration, checkOnUnavailable, checkOptions, invalid } from "./validate.js";
+import { checkDuration, checkOnUnavailable, checkOptions } from "./validate.js";
 import { IS_WORKERD } from "./workerd.js";
 
 const TRY_RETRY_TIMEOUT_MS = 1000;
@@ -62,7 +56,6 @@ export class RateQueue implements AsyncDisposable {
   readonly #releases: Releases;
   readonly #polls = new LongPolls();
   readonly #pending = new Map<Cancellation, Promise<unknown>>();
-  readonly #overrides = new AsyncLocalStorage<RequestOptions>();
   #closed: ConfigurationError | undefined;
 
   constructor(options: ClientOptions = {}) {
@@ -87,11 +80,12 @@ export class RateQueue implements AsyncDisposable {
   ): Promise<Lease | T> {
     if (typeof options === "function") return this.acquire(resource, {}, options);
     checkOptions(options, OPTIONS);
-    this.#warnIfIgnored(resource, options);
-    const lease = new Lease(await this.#open(resource, options));
+    if (work === undefined) expectBlock();
+    const holder = await this.#open(resource, withEnclosing(options));
+    const lease = new Lease(holder);
     if (work === undefined) return lease;
     try {
-      return await work(lease);
+      return await runInBlock(holder, () => work(lease));
     } finally {
       await lease[Symbol.asyncDispose]();
     }
@@ -100,10 +94,12 @@ export class RateQueue implements AsyncDisposable {
   /** Returns a lease if one is available now, and null otherwise. */
   async tryAcquire(resource: Target, options: TryAcquireOptions = {}): Promise<Lease | null> {
     checkOptions(options, TRY_OPTIONS);
-    this.#warnIfIgnored(resource, options);
+    expectBlock();
     const retryTimeoutMs = options.retryTimeoutMs ?? TRY_RETRY_TIMEOUT_MS;
     try {
-      return new Lease(await this.#open(resource, { ...options, retryTimeoutMs, timeoutMs: 0 }));
+      return new Lease(
+        await this.#open(resource, { ...withEnclosing(options), retryTimeoutMs, timeoutMs: 0 }),
+      );
     } catch (error) {
       if (error instanceof Blocked) return null;
       throw error;
@@ -113,7 +109,8 @@ export class RateQueue implements AsyncDisposable {
   /**
    * Returns a `fetch` function that holds a lease for each request, and reports usage and the
    * provider's rate limits. `{model}` in the resource name is filled from the request body, and
-   * `{lane}` with the request's lane, percent-encoded, or with `default`.
+   * `{lane}` with the request's lane, percent-encoded. A request without a lane fails, unless the name
+   * has a fallback, as in `{lane=default}`.
    *
    * Given deployments by resource name, it sends each request to the first that is free, and moves
    * on to another after a 401 to 404, 408, 429, 5xx or connection error. A deployment that fails twice
@@ -137,18 +134,14 @@ export class RateQueue implements AsyncDisposable {
   }
 
   /**
-   * Runs `work`, and overrides the options of this client's `fetch` and `install` for the requests that
-   * it starts. Calls nest, and concurrent ones do not affect each other. `metadata` is merged by key.
-   * If `work` returns a generator, the options also apply to its body.
+   * Runs `work`, and overrides the options of `fetch` and `install` for the requests that it starts, with
+   * any client of the process. Calls nest, and concurrent ones do not affect each other. `metadata` is merged
+   * by key. If `work` returns a generator, the options also apply to its body.
    *
-   * `acquire` and `tryAcquire` ignore the options, and log a warning if they lack their lane or metadata.
+   * `acquire` and `tryAcquire` obey `lane`, `priority` and `metadata`, and their own options win.
    */
   options<T>(overrides: RequestOptions, work: () => T): T {
-    checkOptions(overrides, REQUEST_OPTIONS);
-    if (typeof work !== "function") throw invalid("work", work, "a function that sends the requests");
-    const given = Object.entries(overrides).filter(([, value]) => value !== undefined);
-    const options = overridden(this.#overrides.getStore(), Object.fromEntries(given));
-    return bindSteps(this.#overrides.run(options, work), (step) => this.#overrides.run(options, step));
+    return runWithOptions(overrides, work);
   }
 
   /**
@@ -196,28 +189,18 @@ export class RateQueue implements AsyncDisposable {
     return this.close();
   }
 
-  /** Logs a warning if an acquire lacks the lane or a metadata key of the enclosing `options`. */
-  #warnIfIgnored(resource: Target, { lane, metadata }: TryAcquireOptions): void {
-    const outer = this.#overrides.getStore();
-    if (!outer) return;
-    const warn = (option: string) => {
-      const ignores = `ignores the ${option} of the enclosing rq.options`;
-      const advice = `so a tenant's budget and pause do not apply to it. Pass ${option} to acquire or tryAcquire.`;
-      this.#cluster.warnOnce(`the acquire of ${String(resource)} ${ignores}, ${advice}`, ignores);
-    };
-    if (outer.lane != null && lane == null) warn("lane");
-    if (Object.keys(outer.metadata ?? {}).some((key) => metadata?.[key] === undefined)) warn("metadata");
-  }
-
   #layer(
     resource: string | Readonly<Record<string, Deployment>>,
     options: FetchOptions,
     isInstalled = false,
   ): Layer {
-    const acquire = (target: Target, each: AcquireOptions) => this.#open(target, each);
+    noteLimitedFetch();
+    const acquire = (target: Target, each: PoolOptions) =>
+      each.terms?.earmark
+        ? outwaitEarmarks((next) => this.#open(target, next), each, this.#cluster.closed)
+        : this.#open(target, each);
     const context = {
       acquire,
-      overrides: this.#overrides,
       cluster: this.#cluster,
       cache: this.#cache,
       estimator: this.#estimator,
@@ -226,7 +209,7 @@ export class RateQueue implements AsyncDisposable {
     return limitedFetch(context, resource, options, isInstalled);
   }
 
-  async #open(resource: Target, options: AcquireOptions): Promise<Holder> {
+  async #open(resource: Target, options: PoolOptions): Promise<Holder> {
     if (this.#closed) throw this.#closed;
     options.signal?.throwIfAborted();
     const { settings } = this.#cluster;

@@ -1,16 +1,60 @@
 /** The `RateQueue-*` request headers, which set the options of one request, as at the proxy. */
 
-import type { AcquireOptions } from "./types.js";
-import { invalid } from "./validate.js";
+import { ConfigurationError } from "./errors.js";
+import { encodeId } from "./names.js";
+import type { RequestOptions } from "./types.js";
+import { checkLane, checkMetadata, invalid } from "./validate.js";
 
-export const CONTROL_HEADERS = ["ratequeue-priority", "ratequeue-lane", "ratequeue-metadata"];
+const PREFIX = "ratequeue-";
 
-/** Applies the values of `CONTROL_HEADERS` to the options. Throws `ConfigurationError`. */
-export function applyControls(options: AcquireOptions, [priority, lane, metadata]: (string | null)[]): void {
-  if (priority != null && !/^\d$/.test(priority)) throw invalid("RateQueue-Priority", priority, "0 to 9");
-  if (priority) options.priority = Number(priority);
-  if (lane) options.lane = parseLane(lane);
-  if (metadata) options.metadata = { ...options.metadata, ...parseMetadata(metadata) };
+export type Tenant = Pick<RequestOptions, "lane" | "metadata">;
+
+/** The values of the headers, by the rest of their names. */
+export type Controls = Readonly<Record<string, string>>;
+
+/** Removes every `RateQueue-*` header. Returns undefined if there is none. */
+export function takeControls(headers: Headers): Controls | undefined {
+  const found = [...headers].filter(([name]) => name.startsWith(PREFIX));
+  if (found.length === 0) return undefined;
+  for (const [name] of found) headers.delete(name);
+  return Object.fromEntries(found.map(([name, value]) => [name.slice(PREFIX.length), value]));
+}
+
+/** Returns the options that the headers set. Throws `ConfigurationError`, also if `enclosing` has another tenant. */
+export function parseControls(
+  { priority, lane, metadata }: Controls,
+  enclosing: Tenant = {},
+): Tenant & { priority?: number } {
+  if (priority !== undefined && !/^\d$/.test(priority))
+    throw invalid("RateQueue-Priority", priority, "0 to 9");
+  const options = {
+    ...(priority && { priority: Number(priority) }),
+    ...(lane && { lane: parseLane(lane) }),
+    ...(metadata && { metadata: parseMetadata(metadata) }),
+  };
+  if (options.lane && enclosing.lane != null && encodeId(options.lane) !== encodeId(enclosing.lane))
+    throw conflict("RateQueue-Lane", "lanes", options.lane, enclosing.lane);
+  for (const [key, own] of Object.entries(enclosing.metadata ?? {})) {
+    const given = options.metadata && Object.hasOwn(options.metadata, key) ? options.metadata[key] : own;
+    if (given !== own) throw conflict("RateQueue-Metadata", `values for ${key}`, given, own);
+  }
+  return options;
+}
+
+function conflict(header: string, what: string, given: unknown, own: unknown): ConfigurationError {
+  return new ConfigurationError(
+    `The header ${header} and rq.options have different ${what}: "${given}" and "${own}". Remove one of them.`,
+  );
+}
+
+/** Returns the headers that set these options at a proxy. */
+export function controlHeaders({ priority, lane, metadata = {} }: RequestOptions): Record<string, string> {
+  const pairs = Object.entries(checkMetadata(metadata)).map((pair) => pair.map(encodeURIComponent).join("="));
+  return {
+    ...(priority !== undefined && { [`${PREFIX}priority`]: String(priority) }),
+    ...(lane != null && { [`${PREFIX}lane`]: checkLane(lane) }),
+    ...(pairs.length > 0 && { [`${PREFIX}metadata`]: pairs.join(",") }),
+  };
 }
 
 /** Reads a lane in any percent-encoding. A comma would be from a repeated header. */

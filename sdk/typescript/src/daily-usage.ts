@@ -15,7 +15,7 @@ export function dailyUsage(cluster: Cluster, options: DailyUsageOptions): AsyncG
   if (typeof allowPartial !== "boolean") throw invalid("allowPartial", allowPartial, "true or false");
   const lane = filters.lane === undefined ? undefined : checkLane(filters.lane);
   const path = listPath("/v1/usage", { ...filters, lane });
-  const report = pages<DailyUsage>(cluster, { method: "GET", path, subject: "list" });
+  const report = pages<Page<DailyUsage>>(cluster, { method: "GET", path, subject: "list" });
   return allowPartial ? partialRows(cluster, report) : completeRows(report);
 }
 

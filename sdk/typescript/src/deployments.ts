@@ -2,7 +2,7 @@
 
 import { PROVIDERS } from "./data.generated.js";
 import { ConfigurationError } from "./errors.js";
-import { fill } from "./names.js";
+import { exampleOf } from "./placeholders.js";
 import { checkOptions, checkTarget, isObject } from "./validate.js";
 
 export interface Deployment {
@@ -80,7 +80,7 @@ export class Member {
 
 /** @internal */
 export function membersOf(pool: Readonly<Record<string, Deployment>>): Member[] {
-  checkTarget(Object.keys(pool).map((name) => fill(name)));
+  checkTarget(Object.keys(pool).map(exampleOf));
   return Object.entries(pool).map(([name, deployment]) => new Member(name, deployment));
 }
 

@@ -1,11 +1,14 @@
 /** The estimated loads of a client's requests, from what it knows about each resource. */
 
+import type { Terms } from "./acquire.js";
 import { ColdStarts } from "./cold-start.js";
 import type { LoadTooLarge } from "./errors.js";
 import type { Tokens } from "./providers/caps.js";
 import { Estimates } from "./providers/estimates.js";
 import { reserve } from "./providers/maximum.js";
 import type { Endpoint, Prompt } from "./providers/request.js";
+import { termsOf, widest } from "./providers/terms.js";
+import type { PaidWork } from "./providers/work.js";
 import { Recent } from "./recent.js";
 import type { ResourceCache } from "./resource-cache.js";
 import type { Load } from "./types.js";
@@ -16,6 +19,7 @@ export interface Candidate {
   resource: string;
   endpoint: Endpoint;
   prompt: Prompt | undefined;
+  work: PaidWork | undefined;
 }
 
 export class Estimator {
@@ -33,12 +37,27 @@ export class Estimator {
   }
 
   /** Returns the largest of the candidates' loads, because any of them may grant the lease. */
-  load(candidates: readonly Candidate[]): Load {
+  load(candidates: readonly Candidate[], isCautious = true): Load {
     const loads = candidates.map(({ resource, endpoint, prompt }): Load => {
-      if (prompt) return this.of(resource).load(endpoint, prompt, this.cache.known(resource));
+      if (prompt) return this.of(resource).load(endpoint, prompt, this.cache.known(resource), isCautious);
       return endpoint.format ? {} : 1;
     });
     return loads.reduce((largest, load) => (total(load) > total(largest) ? load : largest));
+  }
+
+  /** Returns the earmark and the required prices of an acquire. `lane` is encoded. */
+  terms(candidates: readonly Candidate[], load: Load, isEstimate: boolean, lane: string): Terms {
+    return widest(
+      candidates.map((each) =>
+        termsOf({ ...each, estimates: this.of(each.resource), load, isEstimate }, lane),
+      ),
+    );
+  }
+
+  /** Returns a smaller load, if this one reserves the maximum only because a resource was unknown. */
+  withoutCaution(candidates: readonly Candidate[], load: Load): Load | undefined {
+    const lower = this.load(candidates, false);
+    return isTokens(load) && isTokens(lower) && lower.output < load.output ? lower : undefined;
   }
 
   /** Returns true if the request can generate more than its estimate. */

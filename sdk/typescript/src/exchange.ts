@@ -1,20 +1,44 @@
 /** One request to a provider under a lease: sends it, watches the response pass, and reports to the server. */
 
+import type { PoolOptions } from "./acquire.js";
 import type { Cluster } from "./cluster.js";
+import { spendOf } from "./cost.js";
 import { LeaseLost, messageOf } from "./errors.js";
 import type { Holder, Work } from "./holder.js";
-import { passThrough } from "./pass-through.js";
-import { Attempt, type Ending, type Plan } from "./providers/attempt.js";
-import { inFormOfLoad, shortName } from "./providers/dimensions.js";
-import { hasBill } from "./release.js";
+import type { Scope } from "./options.js";
+import { discardBody, passThrough, peek } from "./pass-through.js";
+import { Attempt, type Charge, type Ending, type Plan } from "./providers/attempt.js";
+import type { Content } from "./providers/body.js";
+import { dimensionsOf, inFormOfLoad } from "./providers/dimensions.js";
+import { rejectsUsage, STREAM_USAGE, UsageFilter } from "./providers/stream-usage.js";
+import { paidAtProxy } from "./proxies.js";
+import { hasBill, type Spend } from "./release.js";
+import { notify, releaseInfo } from "./release-info.js";
 import { feedbackFields, type Report } from "./reports.js";
 import type { ResourceCache } from "./resource-cache.js";
 import { after } from "./time.js";
+import type { Billed, Cost, Load } from "./types.js";
 import { isUnsent } from "./unsent.js";
 import { outliveRequest } from "./workerd.js";
 
 /** The longest that a response waits for its release. */
 const RELEASE_WAIT_MS = 1000;
+
+/** The way to the provider. */
+export interface Upstream {
+  /** `paid` has the lease's budgets, if the lease pays for the request. `content` replaces the body. */
+  send(paid?: readonly string[], content?: Content): Promise<Response>;
+  /** Returns a body that also asks for the usage of a stream, if the request needs that. */
+  withUsage(): Content | undefined;
+}
+
+/** The application's callbacks for one request, and what they need to know about it. */
+export interface Accounting extends Pick<Scope, "listeners"> {
+  cost: Cost | undefined;
+  model: string | undefined;
+  /** The options of `rq.options` under which the request began. */
+  enclosing: Scope | undefined;
+}
 
 export class Exchange implements Work {
   readonly #attempt: Attempt;
@@ -22,32 +46,41 @@ export class Exchange implements Work {
   #ready: Promise<void> = Promise.resolve();
   #ended = false;
   #isSent = false;
-  #onReleased = () => {};
+  #isSkipped = false;
+  #head: { status: number; headers: Headers } | undefined;
+  #filter: UsageFilter | undefined;
+  /** The budgets that a proxy has charged for the request. */
+  #paidAtProxy: readonly string[] | undefined;
+  /** The units that the release has reported. */
+  #usage: Billed = {};
+  #resolveReleased = () => {};
   readonly #released = new Promise<void>((resolve) => {
-    this.#onReleased = resolve;
+    this.#resolveReleased = resolve;
   });
 
   constructor(
     private readonly context: { cluster: Cluster; cache: ResourceCache },
     private readonly lease: Holder,
     private readonly plan: Plan,
+    private readonly options: PoolOptions & Accounting,
   ) {
     const { load } = plan;
-    const { view } = lease.grant;
-    const renamed = Object.entries(load).map(([name, units]) => [shortName(name), units]);
+    const { view, releaseLocal } = lease.grant;
+    const isPriced = view.spend !== undefined || (options.cost !== undefined && !releaseLocal);
     this.#attempt = new Attempt({
       ...plan,
-      load: typeof load === "number" ? load : Object.fromEntries(renamed),
-      isPriced: view.spend !== undefined,
-      billedLane: hasBill(view) ? (view.lane ?? "default") : undefined,
+      load: typeof load === "number" ? load : dimensionsOf(load),
+      isPriced,
+      billedLane: isPriced || hasBill(view) ? (view.lane ?? "default") : undefined,
     });
     lease.work = this;
     // The application may respond without reading the body.
     outliveRequest(this.#released);
   }
 
-  /** `signal` is the request's own. A body that it aborts was closed by the application, and is no failure. */
-  async run(send: () => Promise<Response>, signal: AbortSignal | undefined): Promise<Response> {
+  /** A body that the request's own signal aborts was closed by the application, and is no failure. */
+  async run(upstream: Upstream): Promise<Response> {
+    const { signal } = this.options;
     const { format, provider } = this.plan.endpoint;
     const usesLimits = format !== undefined || provider.headers.length > 0;
     if (usesLimits && !this.lease.grant.releaseLocal)
@@ -57,12 +90,14 @@ export class Exchange implements Work {
     try {
       // With an aborted signal, `fetch` only throws its own kind of error.
       this.#isSent = !signal?.aborted;
-      response = await send();
+      response = await this.#send(upstream);
     } catch (error) {
       await this.#end(isUnsent(error) ? "unsent" : "broken");
       throw error;
     }
 
+    this.#head = { status: response.status, headers: response.headers };
+    this.#paidAtProxy = paidAtProxy(response.headers);
     this.#attempt.receive(response.status, response.headers);
     this.#reportEarly();
     const onChunk = (chunk: Uint8Array) => {
@@ -77,14 +112,37 @@ export class Exchange implements Work {
       this.context.cluster.warnOnce(`${unread}, so its lease was released. Cancel a stream that you leave.`);
       void this.#end("closed");
     };
-    const result = await passThrough(response, { onChunk, onEnd, onIdle }, signal);
+    const { meter, plan } = this.#attempt;
+    const observer = { onChunk, onEnd, onIdle, filter: meter?.isStream ? this.#filter : undefined };
+    const result = await passThrough(response, observer, signal, meter && plan.billedLane !== undefined);
     // The report of an error must precede the SDK's retry.
     if (response.status >= 400) await this.#waitForRelease();
     return result;
   }
 
+  /** Sends the request. A billed stream asks for its usage, and is sent again as it was if that is rejected. */
+  async #send(upstream: Upstream): Promise<Response> {
+    const { estimates, isPriced, billedLane } = this.#attempt.plan;
+    const paid = isPriced ? Object.keys(this.lease.grant.view.budgets ?? {}) : undefined;
+    const changed = billedLane !== undefined && !estimates.rejectsStreamUsage && upstream.withUsage();
+    if (!changed) return upstream.send(paid);
+    const first = await upstream.send(paid, changed);
+    if (!STREAM_USAGE.statuses.includes(first.status)) {
+      this.#filter = new UsageFilter();
+      return first;
+    }
+    const { response, start } = await peek(first, STREAM_USAGE.error_bytes, this.options.signal);
+    if (!rejectsUsage(first.status, start)) return response;
+    discardBody(response);
+    const second = await upstream.send(paid);
+    // An error that merely quotes the body must not turn off the usage of other requests.
+    estimates.rejectsStreamUsage ||= second.ok;
+    return second;
+  }
+
   /** Releases the lease without sending the request. */
   skip(): Promise<void> {
+    this.#isSkipped = true;
     return this.#end("unsent");
   }
 
@@ -144,26 +202,66 @@ export class Exchange implements Work {
       unfinished.delete(this.lease);
       return this.lease.end(true);
     };
-    cluster.background(this.#ready.then(end).finally(this.#onReleased));
+    cluster.background(this.#ready.then(end).finally(this.#resolveReleased));
     this.#attempt.finish(this.#isSent ? ending : "unsent");
-    for (const warning of this.#attempt.warnings(this.lease.grant.view.spend)) cluster.warnOnce(warning);
+    for (const warning of this.#attempt.warnings()) cluster.warnOnce(warning);
   }
 
   finalReport(): Report {
     this.#finish("closed");
-    const { used, counted, countedWindowMs, feedback } = this.#attempt.finalReport(this.#view);
+    const { plan } = this;
+    const { used: tokens, counted, countedWindowMs, feedback } = this.#attempt.finalReport(this.#view);
     // An unknown output costs its estimate. Otherwise ten closed streams could use up the quota.
-    const estimate = this.plan.isReserved ? this.plan.load : undefined;
+    const estimate = plan.isReserved ? plan.load : undefined;
+    const used =
+      inFormOfLoad(tokens, plan, this.#attempt.keepsLoad) ?? this.#attempt.repeated(plan.load) ?? estimate;
+    const charge = this.#attempt.charge();
+    this.#usage = charge.billed ?? (this.#isSent ? dimensionsOf(used ?? plan.load) : {});
     return {
-      used: inFormOfLoad(used, this.plan, this.#attempt.keepsLoad) ?? estimate,
-      billed: this.#attempt.billed,
+      used,
+      ...charge,
+      ...this.#ownPrice(charge, used ?? plan.load),
+      paid: this.#paidAtProxy,
       counted,
       counted_window_ms: countedWindowMs,
-      estimated: this.#attempt.isEstimated || undefined,
       unused: this.#isSent ? undefined : true,
       extended: this.#isSent ? undefined : this.lease.grant.mayBeExtended,
       ...feedbackFields(this.context.cluster, feedback),
     };
+  }
+
+  /** Returns the fields of the release that the application's `cost` decides. */
+  #ownPrice({ billed, estimated_part }: Charge, used: Load): Report {
+    const { cost, model } = this.options;
+    const { bill, keepsLoad } = this.#attempt;
+    if (!cost || !bill) return {};
+    // The application's load may have no tokens, which would make the request free.
+    const isReported = billed !== undefined || (bill.counts.input !== undefined && !keepsLoad);
+    const items = isReported ? this.#attempt.itemize(bill) : { units: dimensionsOf(used), guessed: {} };
+    const { status, headers = new Headers() } = this.#head ?? {};
+    const details = { serviceTier: bill.serviceTier, model: bill.model, usage: bill.usage, status, headers };
+    try {
+      return spendOf(cost, model, items, details, estimated_part !== undefined);
+    } catch (error) {
+      const message = `cost failed for ${this.plan.resource}, so the resource's prices apply as an estimate`;
+      this.context.cluster.warnOnce(`${message}: ${messageOf(error)}`, message);
+      return { estimated: true, estimated_part: undefined };
+    }
+  }
+
+  onReleased(spend: Spend | undefined): void {
+    const { listeners, enclosing, model, metadata, terms } = this.options;
+    if (!listeners || this.#isSkipped) return;
+    const isPaid = (terms?.paid ?? this.#paidAtProxy) !== undefined;
+    const ended = {
+      grant: this.lease.grant,
+      spend,
+      isPaid,
+      model,
+      metadata: { ...metadata },
+      usage: this.#usage,
+    };
+    notify(this.context.cluster, listeners, enclosing, releaseInfo(ended));
   }
 
   onRejection(): void {

@@ -9,7 +9,7 @@ import process from "node:process";
 import { type Grant, validUntil } from "./acquire.js";
 import { type Cluster, leaseCall } from "./cluster.js";
 import { LeaseLost } from "./errors.js";
-import { nameOf, type Owner, Release } from "./release.js";
+import { nameOf, type Owner, Release, type Spend } from "./release.js";
 import type { Releases } from "./releases.js";
 import type { Report } from "./reports.js";
 import { reportedAtExit, retrying } from "./retries.js";
@@ -39,11 +39,9 @@ export function installExitHooks(): void {
 }
 
 /** The work under a lease, if the client measures it. */
-export interface Work {
+export interface Work extends Pick<Owner, "onRejection" | "onReleased"> {
   /** Returns the report for what has been read so far. */
   finalReport(): Report;
-  /** Called if the server rejects a part of that report. */
-  onRejection(): void;
 }
 
 /** After its first sweep it has no reference to the public `Lease`, so a dropped one can be garbage collected. */
@@ -233,6 +231,10 @@ export class Holder implements Owner {
     this.work?.onRejection();
   }
 
+  onReleased(spend: Spend | undefined): void {
+    this.work?.onReleased(spend);
+  }
+
   /**
    * Ends the lease once, with all that is known about its usage. Never rejects: the work is done, and
    * an unreleased lease expires. With `mayDefer`, a background release returns no promise.
@@ -250,6 +252,7 @@ export class Holder implements Owner {
     if (releaseLocal) {
       releaseLocal((report.counted_window_ms === undefined && report.counted) || report.used);
       this.releasing = Promise.resolve();
+      this.onReleased(undefined);
       return undefined;
     }
     const release = new Release(this.cluster, view, report, this);

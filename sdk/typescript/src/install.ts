@@ -116,7 +116,7 @@ function find(parsed: URL | undefined): Layer | undefined {
 /** An SDK may choose a host such as `eu.api.openai.com` itself. Its quota may be separate, so it stays unlimited. */
 function warnAboutSubdomain(url: URL, init: RequestInit | undefined): void {
   // A marked request has passed `rq.fetch`.
-  if (marksOf(init ?? {}).length > 0) return;
+  if (marksOf(init ?? {})) return;
   const host = hostOf(url);
   const installed = [...entries.values()];
   const parent = installed.find((each) => host.endsWith(`.${each.host}`));

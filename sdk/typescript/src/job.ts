@@ -1,13 +1,13 @@
 /** One request of the application: acquires its lease, and sends it. */
 
-import type { AsyncLocalStorage } from "node:async_hooks";
 import type { PoolOptions } from "./acquire.js";
 import type { Cluster } from "./cluster.js";
 import { Cutoff } from "./cutoff.js";
-import { ConfigurationError, LoadTooLarge } from "./errors.js";
+import { ConfigurationError, LoadTooLarge, Rejected } from "./errors.js";
 import type { Candidate, Estimator } from "./estimator.js";
-import { Exchange } from "./exchange.js";
+import { type Accounting, Exchange, type Upstream } from "./exchange.js";
 import type { Holder } from "./holder.js";
+import { encodeId } from "./names.js";
 import type { Memory } from "./pool.js";
 import { hasOnlyProviderQuotas } from "./providers/estimates.js";
 import { estimateBehind } from "./providers/maximum.js";
@@ -15,7 +15,7 @@ import { BILLING } from "./providers/profile.js";
 import type { Recent } from "./recent.js";
 import type { ResourceCache } from "./resource-cache.js";
 import { Cancellation, now } from "./time.js";
-import type { AcquireOptions, Load, RequestOptions, Target } from "./types.js";
+import type { Load, Target } from "./types.js";
 import { checkTimeout } from "./validate.js";
 
 /** An estimate can exceed a limit on its input, on its output and on their sum. */
@@ -24,18 +24,17 @@ const LOWERINGS_MAX = 3;
 const STALE_AFTER_MS = 1000;
 
 export interface Context {
-  acquire(target: Target, options: AcquireOptions): Promise<Holder>;
-  /** Has the options of the enclosing calls of `rq.options`. */
-  overrides: AsyncLocalStorage<RequestOptions>;
+  acquire(target: Target, options: PoolOptions): Promise<Holder>;
   cluster: Cluster;
   cache: ResourceCache;
   estimator: Estimator;
   deployments: Recent<Memory>;
 }
 
+export type JobOptions = PoolOptions & Accounting;
+
 /** A resource that may grant the request, with the function that sends it there. */
-export interface Route extends Candidate {
-  send(): Promise<Response>;
+export interface Route extends Candidate, Upstream {
   /** True if the OpenAI or Anthropic SDK has authenticated the request, with a token that may expire. */
   hasSdkToken: boolean;
   /** True if the resource stands for a model whose quotas do not count the request. */
@@ -51,12 +50,7 @@ export interface Granted {
 export type Reject = (error: unknown) => Response | Promise<Response>;
 
 /** Sends a request under a lease. Without a `load` in the options, it is estimated. */
-export function run(
-  context: Context,
-  route: Route,
-  options: AcquireOptions,
-  reject: Reject,
-): Promise<Response> {
+export function run(context: Context, route: Route, options: JobOptions, reject: Reject): Promise<Response> {
   const began = now();
   const acquired = route.maySkipLease
     ? acquireIfCounted(context, route, options)
@@ -64,7 +58,7 @@ export function run(
   return acquired.then(async (granted) => {
     if (!granted) return route.send();
     const mayHaveExpired = route.hasSdkToken && now() - began >= STALE_AFTER_MS;
-    const response = await exchangeOf(context, route, granted, options).run(route.send, options.signal);
+    const response = await exchangeOf(context, route, granted, options).run(route);
     // The SDK has authenticated before the wait. Its retry does so again.
     if (mayHaveExpired && [401, 403].includes(response.status) && !response.headers.has("x-should-retry")) {
       // The headers of a response without a body are the original's, which cannot be changed.
@@ -75,7 +69,7 @@ export function run(
 }
 
 /** Acquires a lease, unless the resource has nothing but the provider's quotas. */
-function acquireIfCounted(context: Context, route: Route, options: AcquireOptions) {
+function acquireIfCounted(context: Context, route: Route, options: PoolOptions) {
   const { cache } = context;
   return whenRead(context, [route], options, async (timed) => {
     const view = cache.known(route.resource);
@@ -90,16 +84,16 @@ export function exchangeOf(
   context: Context,
   route: Route,
   { lease, load }: Granted,
-  options: AcquireOptions,
+  options: JobOptions,
 ): Exchange {
   const estimates = context.estimator.of(route.resource);
   const estimate = estimateBehind(load);
   const plan = { ...route, estimates, load: estimate ?? load, isEstimate: options.load === undefined };
-  return new Exchange(context, lease, { ...plan, isReserved: estimate !== undefined });
+  return new Exchange(context, lease, { ...plan, isReserved: estimate !== undefined }, options);
 }
 
 /** Acquires from any of the routes. */
-export async function acquire(context: Context, routes: Route[], options: AcquireOptions): Promise<Granted> {
+export async function acquire(context: Context, routes: Route[], options: PoolOptions): Promise<Granted> {
   if (options.load !== undefined || !context.estimator.mayReserve(routes))
     return acquireEstimate(context, routes, options);
   return whenRead(context, routes, options, (timed) => acquireMaximum(context, routes, timed));
@@ -130,10 +124,10 @@ function resourcesOf(routes: Route[]): string[] {
 }
 
 /** Reserves the maximum output where needed, unless a lane or a budget could never grant it. */
-async function acquireMaximum(context: Context, routes: Route[], options: AcquireOptions): Promise<Granted> {
+async function acquireMaximum(context: Context, routes: Route[], options: PoolOptions): Promise<Granted> {
   const load = context.estimator.withMaximum(routes);
   try {
-    if (load) return { lease: await context.acquire(resourcesOf(routes), { ...options, load }), load };
+    if (load) return await acquireLoad(context, routes, options, load);
   } catch (error) {
     if (!(error instanceof LoadTooLarge)) throw error;
   }
@@ -141,27 +135,57 @@ async function acquireMaximum(context: Context, routes: Route[], options: Acquir
 }
 
 /** Acquires the given load, or else the estimate. An estimate that is too large is lowered to the capacity. */
-async function acquireEstimate(context: Context, routes: Route[], options: AcquireOptions): Promise<Granted> {
-  const resources = resourcesOf(routes);
-  let load = options.load ?? context.estimator.load(routes);
+async function acquireEstimate(context: Context, routes: Route[], options: PoolOptions): Promise<Granted> {
+  const { estimator, cache } = context;
+  let load = options.load ?? estimator.load(routes);
+  let isCautious = options.load === undefined && routes.some(({ resource }) => !cache.known(resource));
   for (let lowerings = 0; ; lowerings++) {
     try {
-      return { lease: await context.acquire(resources, { ...options, load }), load };
+      return await acquireLoad(context, routes, options, load);
     } catch (error) {
       if (load === 1 && options.load === undefined && needsNoPrice(routes, error)) {
         load = {};
         continue;
       }
-      const mayLower =
+      let lower: Load | undefined;
+      if (isCautious && exceedsBudget(error))
+        [lower, isCautious] = [estimator.withoutCaution(routes, load), false];
+      else if (
         error instanceof LoadTooLarge &&
         !error.budget &&
         options.load === undefined &&
-        lowerings < LOWERINGS_MAX;
-      const lower = mayLower ? await context.estimator.lower(routes, load, error) : undefined;
+        lowerings < LOWERINGS_MAX
+      )
+        lower = await estimator.lower(routes, load, error);
       if (lower === undefined) throw error;
       load = lower;
     }
   }
+}
+
+/** Acquires a load, with the request's earmark and the prices that it needs. */
+async function acquireLoad(
+  context: Context,
+  routes: Route[],
+  options: PoolOptions,
+  load: Load,
+): Promise<Granted> {
+  const lane = encodeId(options.lane) ?? "default";
+  const terms = {
+    ...options.terms,
+    ...context.estimator.terms(routes, load, options.load === undefined, lane),
+  };
+  try {
+    return { lease: await context.acquire(resourcesOf(routes), { ...options, load, terms }), load };
+  } catch (error) {
+    if (terms.priced_by?.length === 0 && error instanceof ConfigurationError && error.field === "prices")
+      error.message += " A background response needs a maximum: set max_output_tokens.";
+    throw error;
+  }
+}
+
+function exceedsBudget(error: unknown): boolean {
+  return (error instanceof LoadTooLarge || error instanceof Rejected) && error.budget !== undefined;
 }
 
 /** Returns true if prices have rejected the default load of a request that only reads, such as `GET /health`. */

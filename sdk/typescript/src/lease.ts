@@ -1,3 +1,4 @@
+import { enterBlock } from "./blocks.js";
 import type { Holder } from "./holder.js";
 import { decodeName } from "./names.js";
 import { parseRemaining } from "./remaining.js";
@@ -162,7 +163,13 @@ export class Lease implements AsyncDisposable {
     await this.#holder.end();
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
+  /** `await using` reads this property where its block begins. */
+  get [Symbol.asyncDispose](): () => Promise<void> {
+    enterBlock(this.#holder);
+    return this.#dispose;
+  }
+
+  async #dispose(): Promise<void> {
     dropped.unregister(this);
     await this.#holder.end(true);
   }

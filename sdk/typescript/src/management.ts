@@ -68,13 +68,13 @@ export function listPath(path: string, filters: Record<string, string | undefine
 /** One page of a list. */
 export type Page<T> = Record<string, unknown> & { items: T[] };
 
-/** Iterates over the pages of a list. */
-export async function* pages<T>(cluster: Cluster, call: Call): AsyncGenerator<Page<T>> {
+/** Iterates over the pages of a list, whose entries are in the member `list`. */
+export async function* pages<P>(cluster: Cluster, call: Call, list = "items"): AsyncGenerator<P> {
   for (let path = call.path; ; ) {
     const reply = await cluster.call({ ...call, path });
     const page = objectOf(reply);
-    if (!Array.isArray(page.items)) throw foreign(reply);
-    yield page as Page<T>;
+    if (!Array.isArray(page[list])) throw foreign(reply);
+    yield page as P;
     if (typeof page.next_cursor !== "string") return;
     path = `${call.path}&cursor=${encodeURIComponent(page.next_cursor)}`;
   }
@@ -82,5 +82,5 @@ export async function* pages<T>(cluster: Cluster, call: Call): AsyncGenerator<Pa
 
 /** Iterates over the items of a list. */
 export async function* items<T>(cluster: Cluster, call: Call): AsyncGenerator<T> {
-  for await (const page of pages<T>(cluster, call)) yield* page.items;
+  for await (const page of pages<Page<T>>(cluster, call)) yield* page.items;
 }

@@ -1,35 +1,63 @@
 /**
- * Marks that tell the inner layers of a request which layers it has passed, and which leases they hold.
- * One request may pass `rq.fetch` and the installed global `fetch`, and takes one lease per resource.
+ * Marks that tell the inner layers of a request what its outer layers know.
+ *
+ * One request may pass `rq.fetch` and the installed global `fetch`. It takes one lease per resource, has
+ * the same tenant in each, and is billed only by the outermost lease that has a spend.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
+import type { Controls, Tenant } from "./controls.js";
+import { processWide } from "./process-wide.js";
+
+export interface Marks {
+  layers: readonly unknown[];
+  leases: readonly OuterLease[];
+  /** The `RateQueue-*` headers that an outer layer has obeyed and removed. */
+  controls?: Controls;
+  tenant?: Tenant;
+}
+
+export interface OuterLease {
+  /** The URLs of the client that holds it. */
+  nodes: readonly string[];
+  resource: string;
+  /** The budgets that it has charged, if it has a spend. */
+  paid: readonly string[] | undefined;
+}
+
+export const NO_MARKS: Marks = { layers: [], leases: [] };
 
 /** Registered, so that the ESM and the CommonJS copy of this package understand each other. */
 const MARKS = Symbol.for("ratequeue.marks");
 
-type Marked = RequestInit & { [MARKS]?: readonly unknown[] };
+type Marked = RequestInit & { [MARKS]?: Marks };
 
-/** The marks during a call of the next `fetch`, for a wrapper that builds its own `init`. */
-let current: readonly unknown[] = [];
-
-/** The marks of a request that has no response yet, for a wrapper that does so asynchronously, such as msw. */
-const tracked = new AsyncLocalStorage<{ url: string; marks: readonly unknown[] }>();
+const state = processWide("marking", () => ({
+  /** The marks during a call of the next `fetch`, for a wrapper that builds its own `init`. */
+  current: undefined as Marks | undefined,
+  /** The marks of a request that has no response yet, for a wrapper that does so asynchronously, such as msw. */
+  tracked: new AsyncLocalStorage<{ url: string; marks: Marks | undefined }>(),
+}));
 
 /** With `url`, this includes the marks of a tracked request for it. */
-export function marksOf(init: Marked, url?: string): readonly unknown[] {
-  const request = tracked.getStore();
-  return init[MARKS] ?? (current.length === 0 && request && request.url === url ? request.marks : current);
+export function marksOf(init: Marked, url?: string): Marks | undefined {
+  const request = state.tracked.getStore();
+  return init[MARKS] ?? state.current ?? (request?.url === url ? request?.marks : undefined);
+}
+
+/** Returns the budgets that the leases have charged, or undefined if none of them pays for the request. */
+export function paidBy(leases: readonly OuterLease[]): string[] | undefined {
+  return leases.some(({ paid }) => paid) ? [...new Set(leases.flatMap(({ paid }) => paid ?? []))] : undefined;
 }
 
 /** Keeps the marks in the asynchronous context. Use it sparingly: that slows every promise of the process. */
-export async function track<T>(url: string, marks: readonly unknown[], send: () => Promise<T>): Promise<T> {
-  const request = { url, marks };
+export async function track<T>(url: string, marks: Marks, send: () => Promise<T>): Promise<T> {
+  const request: { url: string; marks: Marks | undefined } = { url, marks };
   try {
-    return await tracked.run(request, send);
+    return await state.tracked.run(request, send);
   } finally {
     // Sockets and timers keep the context, and may later start other requests.
-    request.marks = [];
+    request.marks = undefined;
   }
 }
 
@@ -37,14 +65,14 @@ export function sendMarked<Input, Result>(
   send: (input: Input, init: RequestInit) => Result,
   input: Input,
   init: RequestInit,
-  marks: readonly unknown[],
+  marks: Marks,
 ): Result {
-  const before = current;
+  const before = state.current;
   const marked: Marked = { ...init, [MARKS]: marks };
-  current = marks;
+  state.current = marks;
   try {
     return send(input, marked);
   } finally {
-    current = before;
+    state.current = before;
   }
 }

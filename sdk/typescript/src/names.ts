@@ -23,11 +23,3 @@ export function decodeName(name: string): string | undefined {
     return undefined;
   }
 }
-
-/**
- * Fills the placeholders of a resource name, by default with examples. `lane` is already encoded. The
- * model comes last, so that it cannot add a placeholder.
- */
-export function fill(template: string, lane = "lane", model = "model"): string {
-  return template.replaceAll("{lane}", () => lane).replaceAll("{model}", () => model);
-}

@@ -1,10 +1,11 @@
 /** A copy of a response whose body is observed on its way to the application. */
 
+import { Buffer } from "node:buffer";
 import { Readable } from "node:stream";
 import { type Bounds, type Observer, ReadAhead, type Source } from "./read-ahead.js";
 
 export const BODY = {
-  /** Bytes read ahead. An event stream may be long, and has its usage at the end. */
+  /** Bytes read ahead. An event stream or a billed body may be long, and has its usage at the end. */
   readAhead: { stream: 8 << 20, other: 64 << 10 },
   /** Time for which the application may leave that buffer full. */
   idleMs: 30_000,
@@ -14,13 +15,18 @@ export const BODY = {
 
 const dropped = new FinalizationRegistry<ReadAhead>((body) => body.drop());
 
-/** `signal` is the request's own, which also ends the part of the body that has been read ahead. */
+/**
+ * `signal` is the request's own, which also ends the part of the body that has been read ahead. `isBilled` is true
+ * if the body decides a bill.
+ */
 export async function passThrough(
   response: Response,
   observer: Observer,
   signal: AbortSignal | undefined,
+  isBilled = false,
 ): Promise<Response> {
-  const { status, statusText, headers, ok, url, redirected, type } = response;
+  const { status, statusText, ok, url, redirected, type } = response;
+  const headers = observer.filter ? withoutLength(response.headers) : response.headers;
   const original: unknown = response.body;
   const isEmpty = [101, 204, 205, 304].includes(status);
   if (isEmpty || !(original instanceof Readable || typeof response.body?.getReader === "function")) {
@@ -31,7 +37,7 @@ export async function passThrough(
   const body = new ReadAhead(
     sourceOf(original as Readable | ReadableStream, observer),
     observer,
-    boundsOf(headers),
+    boundsOf(headers, isBilled),
   );
   // The users of node-fetch expect a Node.js stream.
   const stream = original instanceof Readable ? nodeStream(body) : webStream(body, signal);
@@ -45,11 +51,41 @@ export async function passThrough(
   return withProperties(result, { status, statusText, ok, url, redirected, type });
 }
 
-function boundsOf(headers: Headers): Bounds {
+/** Frees the connection of a response that the application will not see. */
+export function discardBody({ body }: Response): void {
+  if (body instanceof Readable) body.destroy();
+  else body?.cancel().catch(() => {});
+}
+
+/** Returns a copy of a response, once its body has ended or `bytes` of it have arrived, and that start of the body. */
+export async function peek(response: Response, bytes: number, signal: AbortSignal | undefined) {
+  const chunks: Uint8Array[] = [];
+  let left = bytes;
+  let onRead = () => {};
+  const read = new Promise<void>((resolve) => {
+    onRead = resolve;
+  });
+  const onChunk = (chunk: Uint8Array) => {
+    if (left > 0) chunks.push(chunk);
+    left -= chunk.byteLength;
+    if (left <= 0) onRead();
+  };
+  const copy = await passThrough(response, { onChunk, onEnd: async () => onRead(), onIdle: onRead }, signal);
+  await read;
+  return { response: copy, start: Buffer.concat(chunks) };
+}
+
+function withoutLength(given: Headers): Headers {
+  const headers = new Headers(given);
+  headers.delete("content-length");
+  return headers;
+}
+
+function boundsOf(headers: Headers, isBilled: boolean): Bounds {
   const { readAhead, idleMs, downloadIdleMs } = BODY;
   return /event-?stream/i.test(headers.get("content-type") ?? "")
     ? { bytes: readAhead.stream, unreadMs: idleMs, pausedMs: idleMs }
-    : { bytes: readAhead.other, unreadMs: idleMs, pausedMs: downloadIdleMs };
+    : { bytes: isBilled ? readAhead.stream : readAhead.other, unreadMs: idleMs, pausedMs: downloadIdleMs };
 }
 
 function sourceOf(original: Readable | ReadableStream, observer: Observer): Source {

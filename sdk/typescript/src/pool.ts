@@ -1,10 +1,18 @@
 /** One request in a pool: chooses among the deployments, and moves on when one of them fails. */
 
-import type { PoolOptions } from "./acquire.js";
 import { PROVIDERS } from "./data.generated.js";
 import { Blocked, LoadTooLarge, NotFound, Rejected } from "./errors.js";
 import { Health } from "./health.js";
-import { acquire, type Context, exchangeOf, type Granted, type Reject, type Route } from "./job.js";
+import {
+  acquire,
+  type Context,
+  exchangeOf,
+  type Granted,
+  type JobOptions,
+  type Reject,
+  type Route,
+} from "./job.js";
+import { discardBody } from "./pass-through.js";
 import { PLACEMENT_DOWN } from "./split.js";
 import { now } from "./time.js";
 import type { AcquireOptions } from "./types.js";
@@ -56,7 +64,7 @@ export class Choice {
 
 export interface PoolJob {
   choices: Choice[];
-  options: AcquireOptions;
+  options: JobOptions;
   /** False for an SDK's retry, which may be its last attempt. */
   mayProbe: boolean;
 }
@@ -73,7 +81,7 @@ interface Result {
 /** Tries each deployment at most once. The SDK's own retry then starts over. */
 export async function runPool(context: Context, job: PoolJob, reject: Reject): Promise<Response> {
   let { choices } = job;
-  let options: PoolOptions = { ...job.options, wholePool: choices.map(({ route }) => route.resource) };
+  let options: JobOptions = { ...job.options, wholePool: choices.map(({ route }) => route.resource) };
   let failure: Result | undefined;
   for (;;) {
     let granted: Granted & { choice: Choice };
@@ -104,7 +112,7 @@ export async function runPool(context: Context, job: PoolJob, reject: Reject): P
 }
 
 function discard(result: Result | undefined): void {
-  result?.response.then((response) => response.body?.cancel()).catch(() => {});
+  result?.response.then(discardBody, () => {});
 }
 
 function isNotGranted(error: unknown): boolean {
@@ -116,12 +124,12 @@ async function send(
   context: Context,
   choice: Choice,
   granted: Granted,
-  options: AcquireOptions,
+  options: JobOptions,
 ): Promise<Result> {
   const { route, health } = choice;
   const exchange = exchangeOf(context, route, granted, options);
   const sentAt = now();
-  const response = exchange.run(route.send, options.signal);
+  const response = exchange.run(route);
   const received = await response.catch(() => undefined);
   const status = received?.status;
   const { retryable, misconfigured } = PROVIDERS.pools;

@@ -4,6 +4,8 @@ import type { Ending } from "./providers/attempt.js";
 import { after } from "./time.js";
 
 export interface Observer {
+  /** Changes the body for the application, after `onChunk` has seen it. */
+  filter?: { push(chunk: Uint8Array): Uint8Array; end(): Uint8Array } | undefined;
   onChunk(chunk: Uint8Array): void;
   /** The application sees the end only after this has settled. It may be called again. */
   onEnd(ending: Ending): Promise<void>;
@@ -71,6 +73,12 @@ export class ReadAhead {
     if (!this.#isFilling) void this.cancel();
   }
 
+  #add(chunk: Uint8Array | undefined): void {
+    if (!chunk?.byteLength) return;
+    this.#chunks.push(chunk);
+    this.#bytes += chunk.byteLength;
+  }
+
   async #fill(): Promise<void> {
     const { source, observer, bounds } = this;
     this.#isFilling = true;
@@ -79,16 +87,17 @@ export class ReadAhead {
       while (!this.#end && this.#bytes < bounds.bytes) {
         const { done, value } = await source.read();
         if (done || !value) {
+          this.#add(observer.filter?.end());
           await observer.onEnd("eof");
           this.#end = "eof";
         } else if (value.byteLength > 0) {
           observer.onChunk(value);
-          this.#chunks.push(value);
-          this.#bytes += value.byteLength;
+          this.#add(observer.filter?.push(value) ?? value);
         }
         this.#wake?.();
       }
     } catch (error) {
+      this.#add(observer.filter?.end());
       await observer.onEnd("broken");
       this.#end = { error };
       this.#wake?.();

@@ -17,6 +17,14 @@ export interface Owner {
   lose(error: LeaseLost): void;
   /** Called if the server rejects a part of the report. */
   onRejection(): void;
+  /** Called once, when the server has answered or the release is given up. */
+  onReleased(spend: Spend | undefined): void;
+}
+
+/** The final spend of a lease and its estimated part, in millionths. */
+export interface Spend {
+  total: number;
+  estimated: number;
 }
 
 /** Returns true if the lease's report changes a spend or a budget. */
@@ -38,8 +46,8 @@ export class Release implements Retryable {
     private readonly owner?: Owner,
   ) {
     if (report.unused) this.report = { unused: true, extended: report.extended || undefined };
-    // `billed` has no effect without prices.
-    else if (view.spend === undefined) report.billed = undefined;
+    // `billed` has no effect without a spend.
+    else if ((view.spend ?? report.spend) === undefined) report.billed = report.estimated_part = undefined;
   }
 
   get subject(): string {
@@ -47,7 +55,7 @@ export class Release implements Retryable {
   }
 
   get hasBill(): boolean {
-    return hasBill(this.view);
+    return hasBill(this.view) || this.report.spend !== undefined;
   }
 
   get body(): Report {
@@ -79,10 +87,10 @@ export class Release implements Retryable {
 
   /** Reads the body of a successful response. */
   confirm(body: unknown): void {
-    this.isDone = true;
-    if (!isObject(body)) return;
-    const { spend, state } = body;
+    const { spend, estimated_spend: part, state } = isObject(body) ? body : {};
     if (typeof spend === "number") this.view.spend = spend;
+    const estimated = typeof part === "number" ? part : 0;
+    this.#finish(typeof spend === "number" ? { total: spend, estimated } : undefined);
     if (typeof state === "string" && state !== "released" && state !== "cancelled" && !this.report.unused) {
       this.owner?.lose(new LeaseLost(`The ${nameOf(this.view)} ended before its release.`, { state }));
     }
@@ -91,11 +99,11 @@ export class Release implements Retryable {
   /** Ends the retries. The log then has what an operator needs to correct the bill. */
   giveUp(cause = this.cause): void {
     if (this.isDone) return;
-    this.isDone = true;
+    this.#finish();
     const { cluster, view, owner } = this;
-    if (hasBill(view)) {
-      const { used, billed, estimated, unused, outcome } = this.body;
-      const report = JSON.stringify({ used, billed, estimated, unused, outcome });
+    if (this.hasBill) {
+      const { counted, counted_window_ms, observed, retry_after_ms, extended, ...bill } = this.body;
+      const report = JSON.stringify(bill);
       const reserved = JSON.stringify({ spend: view.spend, budgets: view.budgets });
       const amounts = `lane ${view.lane ?? "default"}, report ${report}, reserved ${reserved}`;
       cluster.warn(`cannot release the ${nameOf(view)}, so its report may be lost (${amounts}): ${cause}`);
@@ -107,8 +115,14 @@ export class Release implements Retryable {
   /** The server applies the report of an expired lease, unless it has evicted that lease. */
   #onEnded(error: LeaseLost): void {
     if (error.code !== "lease-not-found") this.owner?.lose(error);
-    else if (hasBill(this.view)) this.giveUp();
+    else if (this.hasBill) this.giveUp();
+    this.#finish();
+  }
+
+  #finish(spend?: Spend): void {
+    if (this.isDone) return;
     this.isDone = true;
+    this.owner?.onReleased(spend);
   }
 
   /** Removes what the server has rejected, so that the lease still ends. Returns false if nothing is left. */
@@ -131,12 +145,17 @@ export function nameOf({ id, resource }: LeaseView): string {
 
 /** Drops the field that the server named. If it named none: the observations, the outcome, the usage or the bill. */
 function withoutPart(report: Report, field: string | undefined): [part: string, rest: Report] | undefined {
-  if (field === "billed" && report.billed) return ["billed usage", { ...report, billed: undefined }];
+  if (field === "paid" && report.paid) return ["paid budgets", { ...report, paid: undefined }];
+  if ((field === "billed" || field === "estimated_part") && report.billed) {
+    const estimated = report.estimated ?? (report.estimated_part && true);
+    return ["billed usage", { ...report, billed: undefined, estimated_part: undefined, estimated }];
+  }
   const { observed, ...unobserved } = report;
   const { outcome, retry_after_ms, ...usage } = unobserved;
-  const { used, counted, billed, estimated } = usage;
+  const { used, counted, counted_window_ms, ...bill } = usage;
+  const hasAmount = (bill.billed ?? bill.spend ?? bill.paid) !== undefined;
   if (observed) return ["feedback", unobserved];
   if ((outcome ?? retry_after_ms) !== undefined) return ["feedback", usage];
-  if ((used ?? counted) !== undefined) return ["usage", billed ? { billed, estimated } : {}];
-  return (billed ?? estimated) === undefined ? undefined : ["usage", {}];
+  if ((used ?? counted) !== undefined) return ["usage", hasAmount ? bill : {}];
+  return hasAmount || bill.estimated ? ["usage", {}] : undefined;
 }

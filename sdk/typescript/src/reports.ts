@@ -26,6 +26,13 @@ export interface Report {
   counted?: Load | undefined;
   counted_window_ms?: number | undefined;
   estimated?: boolean | undefined;
+  /** The units of `billed` that are a guess. */
+  estimated_part?: Billed | undefined;
+  /** Millionths of the currency, in place of the price of `billed`. */
+  spend?: number | undefined;
+  estimated_spend?: number | undefined;
+  /** The budgets that another lease has charged for this request. */
+  paid?: readonly string[] | undefined;
   unused?: boolean | undefined;
   extended?: boolean | undefined;
   outcome?: string;

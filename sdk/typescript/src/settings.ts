@@ -45,6 +45,11 @@ export class Settings {
       this.logger.warn(`ratequeue: a CA is configured, but ${plain} is not encrypted. Use https://.`);
     }
   }
+
+  /** Returns true if a client with these URLs uses the same cluster, as far as they show. */
+  sharesNode(urls: readonly string[]): boolean {
+    return urls.some((url) => this.urls.includes(url));
+  }
 }
 
 /** A value that may come from a file that is replaced on rotation. It stays out of `console.log`. */

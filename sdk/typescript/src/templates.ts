@@ -1,9 +1,17 @@
 import { type Cluster, templateCall } from "./cluster.js";
-import { applyPatch, CHANGE_OPTIONS, flagQuery, items, listPath, put } from "./management.js";
+import { applyPatch, CHANGE_OPTIONS, flagQuery, items, listPath, pages, put } from "./management.js";
 import { objectOf } from "./replies.js";
 import type { Call } from "./transport.js";
-import type { ChangeOptions, Changes, PatchOptions, PutOptions, Template, TemplateView } from "./types.js";
-import { checkOptions } from "./validate.js";
+import type {
+  ChangeOptions,
+  Changes,
+  PatchOptions,
+  PutOptions,
+  Template,
+  TemplateStats,
+  TemplateView,
+} from "./types.js";
+import { checkOptions, invalid } from "./validate.js";
 
 /**
  * Management of templates. The first acquire of a matching name creates a resource, an instance. A template
@@ -44,6 +52,33 @@ export class Templates {
   async delete(name: string, options: ChangeOptions & { force?: boolean } = {}): Promise<void> {
     checkOptions(options, ["force", ...CHANGE_OPTIONS]);
     await this.#cluster.call(templateCall("DELETE", name, flagQuery(options)));
+  }
+
+  /**
+   * Returns all instances and overrides that have any usage, fullest first, and the paused ones.
+   * A `minUtilization` of 0.8 keeps those in `fullest` that have used 80 % of a limit.
+   */
+  async stats(name: string, options: { minUtilization?: number | undefined } = {}): Promise<TemplateStats> {
+    checkOptions(options, ["minUtilization"]);
+    const { minUtilization: min } = options;
+    if (min !== undefined && !(typeof min === "number" && min >= 0 && min <= 1))
+      throw invalid("minUtilization", min, "a fraction from 0 to 1, such as 0.8");
+    const call = templateCall("GET", name, listPath("/stats", { min_utilization: min?.toString() }));
+    const all: TemplateStats[] = [];
+    for await (const page of pages<TemplateStats>(this.#cluster, call, "fullest")) all.push(page);
+    const { scanned, nearly_exhausted, paused_count, age_ms } = all[0] as TemplateStats;
+    // A node that has lost its scan between two pages lists everything again.
+    const joined = (list: "fullest" | "paused") => [
+      ...new Map(all.flatMap((page) => page[list]).map((each) => [each.name, each])).values(),
+    ];
+    return {
+      scanned,
+      nearly_exhausted,
+      paused_count,
+      age_ms,
+      fullest: joined("fullest"),
+      paused: joined("paused"),
+    };
   }
 
   /** Iterates over all templates in name order. */

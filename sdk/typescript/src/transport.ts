@@ -66,6 +66,8 @@ export interface Reply {
   leader: string | undefined;
   /** The unparsed `RateLimit` header, or the field that replaces it in an item of a batch. */
   rateLimit?: string | undefined;
+  /** Likewise `RateLimit-Policy`. */
+  rateLimitPolicy?: string | undefined;
   /** The parsed JSON body, or undefined. */
   body: unknown;
   /** The client's time just before the request was sent. */
@@ -224,12 +226,13 @@ export class Transport {
         response.on("end", () => {
           const leader = response.headers["ratequeue-leader"]?.toString();
           const rateLimit = response.headers.ratelimit?.toString();
+          const rateLimitPolicy = response.headers["ratelimit-policy"]?.toString();
           const body = parseJson(Buffer.concat(chunks).toString());
           const status = response.statusCode ?? 0;
           pool.responses++;
           // An error without a code is a gateway's.
           if (status < 300 || (status < 500 && codeOf(body))) this.#respondedAt.set(pool.url, now());
-          finish({ url: pool.url, status, leader, rateLimit, body, sentAt });
+          finish({ url: pool.url, status, leader, rateLimit, rateLimitPolicy, body, sentAt });
         });
       });
     });

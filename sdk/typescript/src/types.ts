@@ -55,6 +55,12 @@ export interface LimitStatus {
   resetAfterMs?: number;
 }
 
+/** The state of one limit of a budget. */
+export interface BudgetStatus extends LimitStatus {
+  /** The units of a whole window; for spend, in millionths. */
+  quota?: number;
+}
+
 export interface TryAcquireOptions {
   /** Default: 1. */
   load?: Load | undefined;
@@ -86,8 +92,63 @@ export interface AcquireOptions extends TryAcquireOptions {
   onWait?: ((status: { position: number; retryAfterMs: number }) => void) | undefined;
 }
 
-/** The options of an acquire that can apply to many requests. */
-export type RequestOptions = Omit<AcquireOptions, "load" | "idempotencyKey" | "signal">;
+/** The options that can apply to many requests. */
+export interface RequestOptions extends Omit<AcquireOptions, "load" | "idempotencyKey" | "signal"> {
+  /**
+   * Called for each HTTP attempt that had a lease, once the server has answered its release or the release
+   * has failed. Its errors are logged. The callbacks of enclosing options are called too.
+   */
+  onRelease?: OnRelease | undefined;
+}
+
+export type OnRelease = (info: ReleaseInfo) => unknown;
+
+/** The figures of one HTTP attempt. */
+export interface ReleaseInfo {
+  /** For a pool, the member that granted the lease. */
+  resource: string;
+  /** The model that the request names. */
+  model: string | undefined;
+  /** The lane as text, without percent-encoding. */
+  lane: string;
+  metadata: Readonly<Record<string, string>>;
+  /** The time from the acquire to the grant. */
+  waitedMs: number;
+  /** The spend in whole currency. Undefined without one, or without the server's answer. 0 if another lease pays. */
+  cost: number | undefined;
+  /** The part of `cost` that is an estimate. */
+  estimatedCost: number | undefined;
+  /** The billed units, by dimension. */
+  usage: Billed;
+  /** The state of each budget's limits after the grant, with `cost` in place of the reservation. */
+  budgets: Readonly<Record<string, Readonly<Record<string, BudgetStatus>>>>;
+}
+
+/**
+ * Returns the price of a request in whole currency, or undefined to have the resource's prices apply. `model` is
+ * the request's. If part of the usage is a guess, the function is called again with only the known units.
+ */
+export type Cost = (
+  model: string | undefined,
+  usage: CostUsage,
+  details: CostDetails,
+) => number | string | null | undefined;
+
+/** The billed units in parts that do not overlap, without the prefix of a service tier. */
+export type CostUsage = Billed & Readonly<Record<"input" | "output" | "cache_read" | "cache_write", number>>;
+
+/** The parts of a response that may decide its price. */
+export interface CostDetails {
+  /** The service tier that prefixes the billed tokens, such as `priority`. Undefined for the standard tier. */
+  serviceTier: string | undefined;
+  /** The model that the response names, which may have a date. */
+  model: string | undefined;
+  /** The provider's own last usage object. */
+  usage: Readonly<Record<string, unknown>> | undefined;
+  /** Undefined if no response has arrived. The headers are then empty. */
+  status: number | undefined;
+  headers: Headers;
+}
 
 /** The state of one rate limit, as reported by the provider. */
 export interface Observation {
@@ -169,7 +230,7 @@ export interface Resource<A extends Amount = number> {
   };
   /** Settings by lane name. A prefix such as `pro:*` or `*` applies to each other lane that has it. */
   lanes?: Record<string, Lane<A>>;
-  /** The resources that each grant also charges, such as `tenant:{lane}` or `user:{metadata.user}`. */
+  /** The resources that each grant also charges, such as `tenant:{lane}` or `user:{lane}:{metadata.user=batch}`. */
   budgets?: readonly string[];
   /** Budgets that are charged, but reject nothing. Both lists together have at most 4 entries. */
   shadow_budgets?: readonly string[];
@@ -330,6 +391,42 @@ export type LaneLimits = Record<
 export interface Usage extends Pick<Stats, "limits" | "resets_in_ms"> {
   /** Present if the request names a lane. */
   lane?: LaneLimits;
+  /** True if the region cannot reach the global group, and has answered from its own copy of the budget. */
+  stale?: boolean;
+}
+
+/** The fullest and the paused resources of a template: its instances and its overrides. */
+export interface TemplateStats {
+  scanned: number;
+  /** The number of those that have used 80 % of a limit whose window is a day or longer. */
+  nearly_exhausted: number;
+  paused_count: number;
+  /** The time since the scan. A node reuses a scan for ten seconds. */
+  age_ms: number;
+  /** The nearly exhausted ones, and then the others that have any usage, each by `utilization`. */
+  fullest: InstanceStats[];
+  paused: InstanceStats[];
+}
+
+/** An instance or an override of a template, and the usage of its fullest limit. */
+export interface InstanceStats {
+  name: string;
+  /** True if the resource has its own definition. */
+  override?: boolean;
+  /** The name of the limit. */
+  limit: string;
+  used: number;
+  capacity: number;
+  remaining: number;
+  /** `used` divided by `capacity`. */
+  utilization: number;
+  /** True if the quota is open and has no pace yet, so that the capacity is unknown. */
+  open?: boolean;
+  /** True if the units are millionths of the currency. */
+  counts_spend?: boolean;
+  /** The time until the limit resets, if it is a fixed window. */
+  resets_in_ms?: number;
+  paused?: Paused;
 }
 
 export interface DailyUsageOptions {
@@ -362,6 +459,10 @@ export interface DailyUsage {
   spend?: number;
   /** The part of `spend` that is estimated. Absent if that is unknown. */
   estimated_spend?: number;
+  /** The billed units that were reported and not guessed, by dimension. `one` counts fees, and `load` a scalar load. */
+  billed?: Record<string, number>;
+  /** The dimensions that had no price of their own, so that their spend is estimated. */
+  unpriced?: string[];
 }
 
 export interface LeaseView {

@@ -31,6 +31,11 @@ export function checkOptions(options: unknown, known: readonly string[]): void {
   if (unknown !== undefined) throw invalid("option", unknown, `one of ${known.join(", ")}`);
 }
 
+export function checkFunction<T>(name: string, value: T): T {
+  if (typeof value === "function") return value;
+  throw invalid(name, value, "a function");
+}
+
 export function isResourceName(name: unknown): boolean {
   return typeof name === "string" && RESOURCE.test(name) && decodeName(name) !== undefined;
 }

@@ -11,6 +11,8 @@ import { Estimates } from "../src/providers/estimates.js";
 import { reserve } from "../src/providers/maximum.js";
 import { detect, detectForTokens, formatOf, providerNamed } from "../src/providers/profile.js";
 import { Endpoint } from "../src/providers/request.js";
+import { rejectsUsage, UsageFilter, withUsage } from "../src/providers/stream-usage.js";
+import { termsOf } from "../src/providers/terms.js";
 import { conformance } from "./harness.js";
 
 type Limits = Record<string, Limit>;
@@ -27,7 +29,9 @@ type Step = Reply &
     times?: number;
     lane?: string;
     billed?: unknown;
-    unpriced?: string;
+    estimated_part?: object;
+    spend?: number;
+    earmark?: object;
     estimated?: boolean;
     path?: string;
     stream?: string;
@@ -50,6 +54,10 @@ const cases = conformance<{
   bills: (Address & Partial<Step> & { billed: unknown })[];
   exchanges: Sequence[];
   endings: Sequence[];
+  acquires: (Address & { request: string; given?: Load; earmark?: object; priced_by?: string[] })[];
+  usage_requests: (Address & Reply & { stream_options: object | null })[];
+  usage_chunks: { event: string; hidden: boolean }[];
+  usage_rejections: { status: number; body: string; resend: boolean }[];
 }>("provider_cases.json");
 
 const JSON_TYPE = { "content-type": "application/json" };
@@ -70,9 +78,10 @@ function attemptOf(
   const provider = providerNamed(each.provider);
   const { method = "POST", host = "127.0.0.1", path = `/x${formatOf(provider)?.generate[0] ?? ""}` } = each;
   const endpoint = new Endpoint(provider, method, new URL(`http://${host}${path}`));
-  const prompt = endpoint.prompt(bodyOf(expanded(body)));
+  const parsed = bodyOf(expanded(body));
+  const [prompt, work] = [endpoint.prompt(parsed), endpoint.work(parsed)];
   const load: Load = prompt ? estimates.load(endpoint, prompt, view) : endpoint.format ? {} : 1;
-  return new Attempt({ resource, endpoint, prompt, estimates, load, isEstimate: true });
+  return new Attempt({ resource, endpoint, prompt, work, estimates, load, isEstimate: true });
 }
 
 /** Returns all that is reported about a response, early or not. */
@@ -94,7 +103,7 @@ function reportOf(
 
 test("every table has a runner", () => {
   const tables =
-    "bills caps detect endings exchanges limits maxima now_unix requests responses streams too_large usage";
+    "acquires bills caps detect endings exchanges limits maxima now_unix requests responses streams too_large usage usage_chunks usage_rejections usage_requests";
   assert.equal(Object.keys(cases).sort().join(" "), tables);
 });
 
@@ -211,7 +220,7 @@ function play(attempt: Attempt, step: Step, view: Resource | undefined) {
   const { used, counted, countedWindowMs, feedback } = attempt.finalReport(view);
   return {
     load: attempt.plan.load,
-    used: plain(used),
+    used: attempt.repeated(attempt.plan.load) ?? plain(used),
     counted,
     countedWindowMs,
     outcome: feedback.outcome ?? "ok",
@@ -219,31 +228,109 @@ function play(attempt: Attempt, step: Step, view: Resource | undefined) {
   };
 }
 
+function assertCharge(attempt: Attempt, expected: Partial<Step>, message: string): void {
+  const { billed, estimated_part, estimated, spend } = expected;
+  const charge = { billed: billed ?? undefined, estimated_part, estimated: estimated || undefined, spend };
+  assert.deepEqual(plain(attempt.charge()), plain(charge), message);
+}
+
 test("bills, which only a priced lease has", () => {
   for (const each of cases.bills) {
     for (const isPriced of [true, false]) {
-      const attempt = new Attempt({ ...attemptOf(each, each.request ?? "{}").plan, isPriced });
-      play(attempt, { ...each, request: "{}" }, undefined);
-      assert.deepEqual(attempt.billed ?? null, isPriced ? each.billed : null, label(each));
+      const { plan } = attemptOf(each, each.request ?? "{}");
+      const attempt = new Attempt({ ...plan, isPriced, billedLane: "default" });
+      const { used } = play(attempt, { ...each, request: "{}" }, undefined);
+      if (isPriced) assertCharge(attempt, each, label(each));
+      else assert.equal(attempt.charge().billed, undefined, label(each));
+      if (isPriced && each.used !== undefined) assert.deepEqual(used, each.used, label(each));
     }
   }
 });
 
-/** Plays and checks the steps of a case, and returns each with its attempt. */
-function played(each: Sequence, lease: string) {
+test("earmarks, and the prices that work needs", () => {
+  for (const each of cases.acquires) {
+    const { given, earmark, priced_by } = each;
+    const plan = { ...attemptOf(each, each.request).plan, ...(given && { load: given, isEstimate: false }) };
+    assert.deepEqual(termsOf(plan, "default"), { earmark, priced_by }, label(each));
+  }
+});
+
+test("the requests that ask for their usage", () => {
+  for (const each of cases.usage_requests) {
+    const { body = "", headers = {}, stream_options } = each;
+    const changed = withUsage(attemptOf(each, body).plan.endpoint, headers, bodyOf(body));
+    const expected = stream_options ? { ...JSON.parse(body), stream_options } : undefined;
+    assert.deepEqual(changed && JSON.parse(String(changed)), expected, label(each));
+  }
+});
+
+test("asking for usage keeps every other byte of a request", () => {
+  const { endpoint } = attemptOf({ provider: "openai" }, "{}").plan;
+  const start = '{"seed": 9007199254740993, "a": ["é\\"", {"stream_options": 1}], "b": "stream_options", ';
+  for (const [given, expected] of [
+    ['"stream": true}\n', '"stream": true,"stream_options":{"include_usage":true}}\n'],
+    ['"stream_options" : null, "stream": true}', '"stream_options":{"include_usage":true}, "stream": true}'],
+    [
+      '"stream":true,"stream_options":{"x":["é"]}}',
+      '"stream":true,"stream_options":{"x":["é"],"include_usage":true}}',
+    ],
+  ]) {
+    const body = bodyOf(start + given);
+    assert.equal(withUsage(endpoint, {}, body), start + expected);
+    const encoded = (text: string) => new TextEncoder().encode(text);
+    assert.deepEqual(
+      withUsage(endpoint, {}, { ...body, content: encoded(start + given) }),
+      encoded(start + expected),
+    );
+  }
+});
+
+test("only the usage chunk is hidden, wherever the chunks end", () => {
+  const large = { event: `{"usage": {}, "text": "${"é".repeat(50_000)}", "choices": [1]}`, hidden: false };
+  const events = [large, ...cases.usage_chunks];
+  for (const end of ["\n\n", "\r\n\r\n", "\r\r"]) {
+    const stream = (list: typeof events) => list.map(({ event }) => `data: ${event}`).join(end);
+    const bytes = Buffer.from(stream(events));
+    for (const size of [1, 7, bytes.length]) {
+      const filter = new UsageFilter();
+      // The large event arrives in one piece without its end, and must pass by then.
+      const first = 100_040;
+      const passed = [filter.push(bytes.subarray(0, first))];
+      assert.ok(Buffer.concat(passed).length >= first - 2);
+      for (let at = first; at < bytes.length; at += size)
+        passed.push(filter.push(bytes.subarray(at, at + size)));
+      const text = Buffer.concat([...passed, filter.end()]).toString();
+      assert.ok(text === stream(events.filter(({ hidden }) => !hidden)), `${JSON.stringify(end)} by ${size}`);
+    }
+  }
+});
+
+test("the errors that reject a request for usage", () => {
+  for (const { status, body, resend } of cases.usage_rejections)
+    assert.equal(rejectsUsage(status, Buffer.from(expanded(body))), resend, body);
+});
+
+function checkSteps(each: Sequence, lease: string, checksCharge: boolean): void {
   const estimates = new Estimates();
   const steps = each.steps.flatMap((step): Step[] => Array(step.times ?? 1).fill(step));
-  return steps.map((step) => {
+  for (const step of steps) {
     const attempt = new Attempt({
       ...attemptOf({ ...each, ...step }, step.request, estimates, each.resource).plan,
       ...(each.given === undefined ? {} : { load: each.given, isEstimate: false }),
       isPriced: lease === "priced",
       billedLane: lease === "plain" ? undefined : (step.lane ?? "default"),
     });
+    const message = `${label(each)}, step ${each.steps.indexOf(step)}`;
+    if (step.earmark)
+      assert.deepEqual(termsOf(attempt.plan, step.lane ?? "default").earmark, step.earmark, message);
     const seen = play(attempt, step, each.resource);
+    if (checksCharge) assertCharge(attempt, step, message);
     const { load = seen.load, used = seen.used, counted, outcome = "ok", early = {} } = step;
     if (typeof each.given === "object")
-      seen.used = inFormOfLoad(seen.used, attempt.plan, attempt.keepsLoad) ?? each.given;
+      seen.used =
+        inFormOfLoad(seen.used, attempt.plan, attempt.keepsLoad) ??
+        attempt.repeated(each.given) ??
+        each.given;
     // A dimension that is left out keeps its load.
     const expected = {
       load,
@@ -253,25 +340,16 @@ function played(each: Sequence, lease: string) {
       outcome,
       early,
     };
-    assert.deepEqual(seen, expected, `${label(each)}, step ${each.steps.indexOf(step)}`);
-    return { step, attempt };
-  });
+    assert.deepEqual(seen, expected, message);
+  }
 }
 
 test("sequences of exchanges", () => {
-  for (const each of cases.exchanges) played(each, "plain");
+  for (const each of cases.exchanges) checkSteps(each, "plain", false);
 });
 
 test("an unknown usage is guessed and marked", () => {
-  for (const each of cases.endings) {
-    for (const { step, attempt } of played(each, each.lease ?? "priced")) {
-      assert.deepEqual(
-        [attempt.billed, attempt.isEstimated, attempt.meter?.bill?.unpriced],
-        [step.billed, step.estimated ?? false, step.unpriced],
-        label(each),
-      );
-    }
-  }
+  for (const each of cases.endings) checkSteps(each, each.lease ?? "priced", true);
 });
 
 test("a long window reserves the maximum", () => {

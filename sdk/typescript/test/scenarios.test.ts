@@ -31,6 +31,7 @@ interface Call {
   load?: api.Load;
   timeout_ms?: number;
   priority?: number;
+  lane?: string;
   ttl_ms?: number;
   key?: string;
   metadata?: Record<string, string>;
@@ -128,6 +129,7 @@ async function run(rq: api.RateQueue, [call, ...inner]: Call[], all: Fields[]): 
       load: call.load,
       timeoutMs: call.timeout_ms,
       priority: call.priority,
+      lane: call.lane,
       ttlMs: call.ttl_ms,
       idempotencyKey: call.key,
       metadata: call.metadata,

@@ -14,6 +14,8 @@ interface Expected {
   results: (number | string)[];
   sent: number;
   charged?: Record<string, number>;
+  stream_options?: object;
+  text?: string;
   warns?: string;
 }
 
@@ -51,7 +53,8 @@ function contentOf({ body }: Case) {
   return body && (body.base64 ? Buffer.from(body.base64, "base64") : Buffer.from(body.text ?? ""));
 }
 
-async function send(fetch: Fetch, upstream: string, each: Case): Promise<number | string> {
+/** Adds the body that the application reads to `texts`. */
+async function send(fetch: Fetch, upstream: string, each: Case, texts: string[]): Promise<number | string> {
   const { method, headers, streamed, read } = each;
   const content = contentOf(each);
   const body = content && (streamed ? Readable.from([content]) : (each.body?.text ?? content));
@@ -64,7 +67,7 @@ async function send(fetch: Fetch, upstream: string, each: Case): Promise<number 
     } as RequestInit);
     if (response.headers.has("ratequeue-error")) return ERRORS[response.status] ?? response.status;
     const stream: unknown = response.body;
-    if (read === undefined) await response.arrayBuffer();
+    if (read === undefined) texts.push(await response.text());
     else if (read === "close")
       await (stream instanceof Readable ? stream.destroy() : response.body?.cancel());
     else abandoned.push(response);
@@ -104,14 +107,19 @@ for (const [library, inner] of Object.entries({ fetch, "node-fetch": nodeFetch a
       };
       const limited = rq.fetch(`${name}/${each.fixed_name ? "m" : "{model}"}`, options);
       const results = [];
+      const texts: string[] = [];
       while (results.length < (each.times ?? 1))
-        results.push(await send(limited, each.refused ? REFUSED : provider.url, each));
+        results.push(await send(limited, each.refused ? REFUSED : provider.url, each, texts));
       assert.deepEqual(results, expect.results);
       if (expect.charged) assert.deepEqual(await usedWhenIdle(rq, `${name}/m`), expect.charged);
 
       const { requests, last } = await provider.counts();
       assert.equal(requests, expect.sent);
-      if (requests)
+      if (expect.text !== undefined) assert.equal(texts.at(-1), expect.text);
+      const { stream_options } = expect;
+      if (stream_options)
+        assert.deepEqual(JSON.parse(last.body), { ...JSON.parse(String(contentOf(each))), stream_options });
+      else if (requests)
         assert.equal(
           last.sha256,
           createHash("sha256")

@@ -1,9 +1,8 @@
 /** One HTTP attempt, without any I/O: turns a request and its response into the reports for their lease. */
 
 import type { Billed, Feedback, Load, Resource } from "../types.js";
-import { total } from "../validate.js";
-import { Frames, STREAM_TYPE, usageIn } from "./bedrock.js";
-import { Bill, hasInput, NOTHING_BILLED, omitsInput } from "./bill.js";
+import { usageIn } from "./bedrock.js";
+import { Bill, fitsRelease, hasInput, type Items, NOTHING_BILLED, omitsInput, omitsTokens } from "./bill.js";
 import type { Tokens } from "./caps.js";
 import { type Estimates, needsUsage } from "./estimates.js";
 import { longTokenQuota } from "./maximum.js";
@@ -12,7 +11,8 @@ import { type Head, observe, type Quota, quotasInError, quotasInHeaders } from "
 import { classify, statusOf } from "./rejections.js";
 import type { Endpoint, Prompt } from "./request.js";
 import { httpDate, MINUTE_MS } from "./times.js";
-import { Meter, type Used } from "./usage.js";
+import { framingOf, Meter, type Used } from "./usage.js";
+import type { PaidWork } from "./work.js";
 
 /**
  * `eof`: the body was read to its end. `closed`: the application stopped reading. `broken`: the
@@ -25,15 +25,16 @@ export interface Plan {
   endpoint: Endpoint;
   /** Undefined unless the request generates or embeds. */
   prompt: Prompt | undefined;
+  work?: PaidWork | undefined;
   estimates: Estimates;
   load: Load;
   /** False if the application gave the load. */
   isEstimate: boolean;
   /** True if the lease has reserved more output than `load`. */
   isReserved?: boolean;
-  /** True if the lease has a spend. */
+  /** True if the lease has a spend, or the application prices the request. */
   isPriced?: boolean;
-  /** The lane, if the lease has a spend or budgets. */
+  /** The lane, if the request is priced or the lease has budgets. */
   billedLane?: string | undefined;
 }
 
@@ -46,11 +47,21 @@ export interface AttemptReport {
   feedback: Feedback;
 }
 
+/** The fields of a release that decide its spend. */
+export interface Charge {
+  billed?: Billed | undefined;
+  estimated_part?: Billed | undefined;
+  estimated?: true | undefined;
+  spend?: number;
+}
+
 const NOTHING: Used = { input: 0, output: 0 };
 
 export class Attempt {
   /** Set if the body is of interest. */
   meter: Meter | undefined;
+  /** Set for a priced request, unless it was rejected or not sent. */
+  bill: Bill | undefined;
   readonly #countsTokens: boolean;
   /** True if the application gave a load of tokens, which must not be the price of a request without a prompt. */
   readonly #billsTokens: boolean;
@@ -65,7 +76,8 @@ export class Attempt {
   constructor(readonly plan: Plan) {
     const { endpoint, prompt, load, isEstimate, isPriced = false } = plan;
     this.#billsTokens = isPriced && !isEstimate && hasInput(load);
-    this.#countsTokens = endpoint.mayHaveUsage && (prompt !== undefined || isEstimate || this.#billsTokens);
+    const isReported = this.#billsTokens || (isPriced && hasSeconds(load));
+    this.#countsTokens = endpoint.mayHaveUsage && (prompt !== undefined || isEstimate || isReported);
   }
 
   /** Reads the head of the response. */
@@ -85,17 +97,20 @@ export class Attempt {
 
     if (status >= 200 && status < 300) {
       const type = headers.get("content-type")?.toLowerCase() ?? "";
-      const frames = type.includes(STREAM_TYPE) ? new Frames() : undefined;
-      const isStream = frames !== undefined || type.includes("text/event-stream");
-      const isReadable = prompt !== undefined || isStream || type.includes("json");
+      const framing = framingOf(type);
+      const isReadable = prompt !== undefined || framing !== "body" || type.includes("json");
+      this.#openBill(headers);
       if (this.#countsTokens && isReadable) {
-        const bill = this.plan.isPriced ? new Bill(headers, endpoint.kind === "generate") : undefined;
-        this.meter = new Meter(endpoint, status, isStream, frames, bill);
+        this.meter = new Meter(endpoint, status, framing, this.bill);
         Object.assign(this.meter.reported, usageIn(headers));
       }
     } else if (status >= 400) {
-      this.meter = new Meter(endpoint, status, false);
+      this.meter = new Meter(endpoint, status);
     }
+  }
+
+  #openBill(headers: Headers | undefined): void {
+    if (this.plan.isPriced) this.bill = new Bill(headers, this.plan.endpoint.kind === "generate");
   }
 
   /**
@@ -139,6 +154,8 @@ export class Attempt {
       estimates.checkReservation(endpoint, prompt, status, this.#headQuotas, input);
     }
     if (status === 429) this.#quotas = [...quotasInError(error), ...this.#quotas];
+    if (!response && ending !== "unsent") this.#openBill(undefined);
+    if (this.#wasRejected) this.bill = undefined;
   }
 
   /** Returns the report for the release. The outcome `ok` is the default, and is left out. */
@@ -151,11 +168,6 @@ export class Attempt {
     const { input = load.input, output = load.output } = report.used;
     const charge = input === guess.input && output === guess.output ? undefined : { input, output };
     return { ...report, used: guess, counted: report.counted ?? charge };
-  }
-
-  /** True if the release must mark its amounts as estimated. Known after `finish`. */
-  get isEstimated(): boolean {
-    return !this.#isUsageKnown || this.meter?.bill?.unpriced !== undefined;
   }
 
   get #isUsageKnown(): boolean {
@@ -182,7 +194,7 @@ export class Attempt {
     if (meter && (meter.hasCounts || meter.error || (meter.finished && meter.text))) {
       return { input, output: meter.produced };
     }
-    return { input, output: estimates.guessOutput(endpoint, prompt, meter?.text ?? 0) };
+    return { input, output: estimates.guessOutput(endpoint, prompt, billedLane, meter?.text ?? 0) };
   }
 
   /** Returns the report that the response itself gives. */
@@ -205,21 +217,73 @@ export class Attempt {
     return isFree && load === 1 && billedLane === undefined;
   }
 
-  /** The bill for the release, by "The bill" in `providers.md`. Known after `finish`. */
-  get billed(): Billed | undefined {
-    if (!this.plan.isPriced) return undefined;
-    if (this.#response ? this.#response.status >= 300 : this.#ending === "unsent") return NOTHING_BILLED;
-    if (this.#billsTokens && this.plan.endpoint.isFree) return NOTHING_BILLED;
-    const { meter } = this;
+  /** Returns the amounts of the release, by "The bill" in `providers.md`. Call after `finish`. */
+  charge(): Charge {
+    const { bill, plan } = this;
+    const estimated = this.#isUsageKnown ? undefined : true;
+    if (!plan.isPriced) return { estimated };
+    if (!this.#response && this.#ending === "unsent") return { billed: NOTHING_BILLED, spend: 0 };
+    if (!bill || (this.#billsTokens && plan.endpoint.isFree)) return { billed: NOTHING_BILLED };
+    if (!this.#isItemized(bill)) return { estimated };
+
+    const { units, guessed } = this.itemize(bill);
+    const billed = { ...NOTHING_BILLED, ...bill.qualified(units) };
+    if (!fitsRelease(billed)) return { estimated: true };
+    // Without a response, even the fee is in doubt.
+    if (!this.#response) return { billed, estimated };
+    if (Object.keys(guessed).length > 0) return { billed, estimated_part: bill.qualified(guessed) };
+    return { billed, estimated_part: estimated && NOTHING_BILLED };
+  }
+
+  /** Returns false if the prices apply to the load, or to `used`. */
+  #isItemized({ counts }: Bill): boolean {
     const { load, prompt, isEstimate } = this.plan;
-    if (!meter?.bill || typeof load === "number") return undefined;
+    const isGiven = !isEstimate && Object.keys(load).length > 0;
+    // A resource has prices for the parts of its loads, so another kind of load may come without a price for input.
+    if (typeof load === "number" || (isGiven && !hasInput(load))) return false;
     // The application's load pays for a request without a prompt or usage, such as a new batch.
-    if (!(isEstimate || prompt || meter.reported.input || meter.reported.output)) return undefined;
-    if (prompt?.background && prompt.maximum && !meter.error && meter.reported.output === undefined) {
-      meter.bill.assume(load, Math.max(prompt.maximum, meter.text));
-      return meter.bill.billed(load, 0);
+    if (!prompt) return this.#response !== undefined && (!isGiven || Object.values(counts).some(Boolean));
+    if (isEstimate || this.#runsInBackground) return true;
+    return counts.input !== undefined && !(isGiven && this.keepsLoad);
+  }
+
+  /** Returns the complete bill, with a guess for the tokens that the response has not reported. */
+  itemize(bill: Bill): Items {
+    const { load, prompt, work } = this.plan;
+    const { input, output = 0 } = bill.counts;
+    const text = this.meter?.text ?? 0;
+    if (this.#runsInBackground) {
+      const given = typeof load === "number" ? {} : load;
+      const most = Math.max(prompt?.maximum ?? 0, text, given.output ?? 0);
+      return bill.itemize(load, work, { input: input === undefined ? (given.input ?? 0) : 0, output: most });
     }
-    return this.keepsLoad && Object.keys(load).length > 0 ? undefined : meter.bill.billed(load, meter.text);
+    const guess = input === undefined ? this.#guess(undefined) : undefined;
+    const tokens = guess ? { ...guess, output: Math.max(guess.output - output, 0) } : { output: text };
+    return bill.itemize(load, work, tokens);
+  }
+
+  /** True if the provider may generate up to the maximum, and will never report that to this request. */
+  get #runsInBackground(): boolean {
+    const { meter, plan } = this;
+    return (
+      Boolean(plan.prompt?.background && plan.prompt.maximum) &&
+      !meter?.error &&
+      meter?.reported.output === undefined
+    );
+  }
+
+  /**
+   * Returns the `used` of a priced success whose load is its usage. The server would take a release without
+   * a report for an estimate. `load` is the plan's, in the application's spelling.
+   */
+  repeated(load: Load): Load | undefined {
+    const { endpoint, prompt, work, isEstimate } = this.plan;
+    const isEmpty = typeof load === "object" && Object.keys(load).length === 0;
+    if (!this.bill || this.outcome || isEmpty) return undefined;
+    if (!endpoint.format || load === 1) return load;
+    if (prompt || isEstimate || !omitsTokens(load)) return undefined;
+    const seconds = work?.unit === "seconds" ? this.bill.seconds : undefined;
+    return seconds !== undefined && hasSeconds(load) ? { ...load, seconds } : load;
   }
 
   /**
@@ -230,25 +294,18 @@ export class Attempt {
     return this.plan.isPriced === true && !this.plan.isEstimate && this.#lacksCount;
   }
 
-  /** Yields the reasons why a lease that was granted for `spend` may have used more than it is charged. */
-  *warnings(spend: number | undefined): Generator<string> {
+  /** Yields the reasons why the lease may have used more than it is charged. */
+  *warnings(): Generator<string> {
     const { meter } = this;
-    const { resource, endpoint, prompt, load, isPriced, billedLane } = this.plan;
+    const { resource, prompt, load, isPriced, billedLane } = this.plan;
     if (!this.#response || this.#response.status >= 300 || this.outcome) return;
     if (isPriced && prompt && omitsInput(load))
       yield `input is not billed on ${resource}. Add "input" to the load.`;
-    if (meter?.bill?.unpriced) {
-      yield `a response for ${resource} has ${meter.bill.unpriced}, which its prices cannot express, so its spend is an estimate.`;
-    }
     if (this.#lacksCount && billedLane !== undefined) {
-      const hint = "An OpenAI chat stream needs stream_options: { include_usage: true }.";
       const amount = isPriced ? "spend" : "charge to budgets";
-      yield `a response for ${resource} has no usage, so its ${amount} is an estimate. ${hint}`;
+      yield `a response for ${resource} has no usage, so its ${amount} is an estimate.`;
     } else if (this.#lacksCount && !meter?.hasCounts && !meter?.text) {
       yield `a response for ${resource} has no usage; its load stays charged.`;
-    } else if (spend === 0 && endpoint.mayHaveUsage && !(prompt || total(load) || meter?.hasCounts)) {
-      const hint = 'If the provider charges for it, pass a load or set the price "one".';
-      yield `a request without tokens is billed nothing on ${resource}. ${hint}`;
     }
   }
 
@@ -286,6 +343,10 @@ export class Attempt {
     const isKnown = meter.reported.output !== undefined || this.#ending === "broken" || produced > charged;
     return { input, output: isKnown ? produced : undefined };
   }
+}
+
+function hasSeconds(load: Load): load is Billed {
+  return typeof load === "object" && "seconds" in load;
 }
 
 function observations(quotas: Quota[], view: Resource | undefined): Feedback {

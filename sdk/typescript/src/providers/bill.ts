@@ -7,8 +7,10 @@
  */
 
 import type { Billed, Load } from "../types.js";
-import { LOAD_MAX, PAIRS_MAX, total } from "../validate.js";
-import { BILLING, contains, counts as countsAt, firstSum, select, USAGE, withParts } from "./profile.js";
+import { isObject, LOAD_MAX, PAIRS_MAX, total } from "../validate.js";
+import { Counters, DIMENSIONS } from "./counters.js";
+import { BILLING, firstSum, select, strings, USAGE, withParts } from "./profile.js";
+import { type PaidWork, secondsIn } from "./work.js";
 
 type Counts = Record<string, number>;
 
@@ -19,59 +21,115 @@ const DIMENSION_WITH_INPUT = /^((input|prompt|total)(_tokens)?|tokens)$/;
 const TOKEN_DIMENSION =
   /^((input|prompt|output|completion|total)(_tokens)?|tokens|cache_read|cache_write(_1h)?)$/;
 
-/** The billed tokens of one response, collected from its headers, its body or the events of its stream. */
-export class Bill {
-  /** The first part of the response that prices cannot express, such as "a search". */
-  unpriced: string | undefined;
-  readonly #counts: Counts = {};
-  /** The part of `cache_write` that is cached for an hour. */
-  #hourly = 0;
+/** The dimensions that take a qualifier. */
+const TOKENS = new Set([
+  "input",
+  "output",
+  ...CACHE,
+  ...DIMENSIONS.flatMap(({ name, from }) => (from ? [name] : [])),
+]);
+const MODEL_PATHS = ["model", "response.model", "message.model", "interaction.model", "modelVersion"];
 
+/** A complete bill, without its qualifiers. */
+export interface Items {
+  units: Billed;
+  /** The part of `units` that the provider has not reported. */
+  guessed: Billed;
+}
+
+/** The billed units of one response, collected from its headers, its body or the events of its stream. */
+export class Bill {
+  /** The model that the response names. */
+  model: string | undefined;
+  /** The last object that has contributed counts. */
+  usage: Record<string, unknown> | undefined;
+  /** The duration of the audio that the response reports. */
+  seconds: number | undefined;
+  readonly #counts: Counts = {};
+  readonly #counters: Counters;
+
+  /** `headers` is undefined if there is no response. */
   constructor(
-    headers: Headers,
+    headers: Headers | undefined,
     private readonly generates: boolean,
   ) {
+    this.#counters = new Counters(headers);
     for (const [name, header] of Object.entries(BILLING.headers)) {
-      const text = headers.get(header) ?? "";
+      const text = headers?.get(header) ?? "";
       if (/^\d{1,15}$/.test(text)) this.#counts[name] = Number(text);
     }
   }
 
-  read(event: unknown): void {
+  get counts(): Readonly<Counts> {
+    return this.#counts;
+  }
+
+  get serviceTier(): string | undefined {
+    return this.#counters.qualifiers[0];
+  }
+
+  /** `isBody` is true for a body that is no stream. */
+  read(event: unknown, isBody: boolean): void {
+    this.model ??= strings(event, ...MODEL_PATHS)[0];
+    if (isBody) this.seconds ??= secondsIn(event);
     for (const root of ROOTS) {
       for (const usage of select(event, root)) {
         const counts = split(usage, this.generates);
-        if (Object.keys(counts).length === 0) continue;
+        if (!isObject(usage) || Object.keys(counts).length === 0) continue;
         if (USAGE.input_only_roots.includes(root)) delete counts.output;
         Object.assign(this.#counts, counts);
-        this.#hourly = withParts(usage, BILLING.cache_write_1h) ?? this.#hourly;
-        this.unpriced ??= unpricedPart(event, usage);
+        this.usage = usage;
+        this.#counters.read(event, usage);
         return;
       }
     }
+    if (!isBody) return;
+    this.#counters.read(event);
+    // A transcription's usage has only a duration.
+    this.usage ??= select(event, "usage").find(isObject);
   }
 
-  /** Bills the load's input and the most output, for a response whose usage never arrives. */
-  assume(load: Readonly<Counts>, maximum: number): void {
-    this.#counts.input ??= load.input ?? load.input_tokens ?? 0;
-    this.#counts.output = Math.max(maximum, load.output ?? load.output_tokens ?? 0);
+  /** Returns the complete bill, by the steps in `providers.md`. `tokens` are those to guess. */
+  itemize(load: Load, work: PaidWork | undefined, tokens: Billed): Items {
+    const units = { ...this.#counts };
+    let guessed = tokens;
+    if (work?.unit && total(units) === 0) {
+      const amount = work.unit === "seconds" ? this.seconds : work.amount;
+      guessed = amount === undefined ? { [work.unit]: work.guess ?? 0 } : {};
+      units[work.unit] = amount ?? 0;
+    }
+    for (const { name, from, less = "" } of DIMENSIONS) {
+      const amount = Math.max((this.#counters.amounts.get(name) ?? 0) - (units[less] ?? 0), 0);
+      units[name] = from ? Math.min(amount, units[from] ?? 0) : amount;
+      if (from) units[from] = (units[from] ?? 0) - units[name];
+    }
+    for (const [name, amount] of Object.entries(guessed)) units[name] = (units[name] ?? 0) + amount;
+    for (const [name, amount] of Object.entries(load))
+      if (!TOKEN_DIMENSION.test(name)) units[name] ||= amount;
+    return { units: positive(units), guessed: positive(guessed) };
   }
 
-  /** Returns the complete bill, or undefined to have `used` priced. `text` is the output since the last report. */
-  billed(load: Load, text: number): Billed | undefined {
-    const { input, output = 0, cache_write: written = 0 } = this.#counts;
-    if (input === undefined || typeof load === "number") return undefined;
-    // A resource has prices for the parts of its loads, so another kind of load may come without a price for input.
-    if (Object.keys(load).length > 0 && !hasInput(load)) return undefined;
-    const hourly = Math.min(this.#hourly, written);
-    const writes = { cache_write: written - hourly, cache_write_1h: hourly };
-    const parts = [
-      ...Object.entries(load).filter(([name]) => !TOKEN_DIMENSION.test(name)),
-      ...Object.entries({ ...this.#counts, ...writes, output: output + text }),
-    ].filter(([name, units]) => units > 0 || name === "input");
-    const billed = Object.fromEntries(parts);
-    return parts.length <= PAIRS_MAX && total(billed) < LOAD_MAX ? billed : undefined;
+  /** Returns units under the names that are billed, such as `priority_input`. */
+  qualified(units: Billed): Billed {
+    const qualifiers = this.#counters.qualifiers.filter(Boolean);
+    const named = (name: string) => (TOKENS.has(name) ? [...qualifiers, name].join("_") : name);
+    return Object.fromEntries(Object.entries(units).map(([name, amount]) => [named(name), amount]));
   }
+}
+
+/** Returns true if the server accepts a bill of this size. */
+export function fitsRelease(billed: Billed): boolean {
+  return Object.keys(billed).length <= PAIRS_MAX && total(billed) < LOAD_MAX;
+}
+
+function positive(units: Billed): Billed {
+  return Object.fromEntries(Object.entries(units).filter(([, amount]) => amount > 0));
+}
+
+/** Returns true if a load has dimensions, none of which are tokens. */
+export function omitsTokens(load: Load): boolean {
+  const names = Object.keys(load);
+  return names.length > 0 && !names.some((name) => TOKEN_DIMENSION.test(name));
 }
 
 /** Returns true if a load has the dimension that the price of input applies to. */
@@ -83,12 +141,6 @@ export function hasInput(load: Load): boolean {
 export function omitsInput(load: Load): boolean {
   const names = Object.keys(load);
   return names.length > 0 && !names.some((name) => DIMENSION_WITH_INPUT.test(name));
-}
-
-function unpricedPart(...roots: unknown[]): string | undefined {
-  return BILLING.unpriced.find(({ paths, contains: parts }) =>
-    roots.some((root) => (parts ? contains(root, paths, parts) : countsAt(root, ...paths).some(Boolean))),
-  )?.part;
 }
 
 /** Returns the known counts of a usage object. */

@@ -13,14 +13,18 @@ const FORM_MODEL =
 const FORM_OVERLAP = 2048;
 const DECODED_BYTES_MAX = 64 << 20;
 
+export type Content = string | Uint8Array<ArrayBuffer>;
+
 export interface Body {
   json: unknown;
   bytes: number;
   /** The body as it is sent, if it has been read. */
-  content?: string | Uint8Array<ArrayBuffer>;
+  content?: Content;
   isCompressed?: boolean;
   /** The field `model` of a multipart form. */
   formModel?: string | undefined;
+  /** The size of a form, if it is known. */
+  formBytes?: number | undefined;
 }
 
 export const NO_BODY: Body = { json: undefined, bytes: 0 };
@@ -40,7 +44,8 @@ export async function readBody(
   const { body } = init;
   if (body instanceof FormData) {
     const model = body.get("model");
-    return { ...NO_BODY, formModel: typeof model === "string" ? model : undefined };
+    const formBytes = [...body.values()].reduce((sum, value) => sum + (sizeOf(value) ?? 0), 0);
+    return { ...NO_BODY, formModel: typeof model === "string" ? model : undefined, formBytes };
   }
   if (typeof body === "string") return bodyOf(body);
   if (!mayBuffer) return NO_BODY;
@@ -69,7 +74,12 @@ function decompress(bytes: Uint8Array, encoding: string): Uint8Array | undefined
 }
 
 /** Reads an encoded multipart form up to its model. A stream in `init` is replaced by an equal one. */
-export async function readForm(request: Request | undefined, init: RequestInit): Promise<Body> {
+export async function readForm(
+  request: Request | undefined,
+  init: RequestInit,
+  headers: Headers,
+): Promise<Body> {
+  const formBytes = sizeOf(init.body) ?? (Number(headers.get("content-length")) || undefined);
   let stream = init.body ? new Response(init.body).body : request?.clone().body;
   if (!stream) return NO_BODY;
   if (init.body && isStream(init.body)) {
@@ -91,9 +101,16 @@ export async function readForm(request: Request | undefined, init: RequestInit):
   }
   // Not awaited: cancelling one branch of a tee settles only when the other one ends.
   reader.cancel().catch(() => {});
-  return { ...NO_BODY, formModel };
+  return { ...NO_BODY, formModel, formBytes };
 }
 
-function isStream(body: BodyInit): boolean {
+function sizeOf(body: unknown): number | undefined {
+  if (body instanceof Blob) return body.size;
+  const isBytes = typeof body === "string" || body instanceof ArrayBuffer || ArrayBuffer.isView(body);
+  return isBytes ? Buffer.byteLength(body as string | ArrayBuffer) : undefined;
+}
+
+/** Returns true if the body can be read only once. */
+export function isStream(body: BodyInit): boolean {
   return body instanceof ReadableStream || (typeof body === "object" && Symbol.asyncIterator in body);
 }

@@ -21,7 +21,12 @@ export function inFormOfLoad(
   return known.length > 0 ? { ...load, ...Object.fromEntries(known) } : undefined;
 }
 
+/** Returns the dimensions of a load under their short names. A number has none. */
+export function dimensionsOf(load: Load): Record<string, number> {
+  return Object.fromEntries(Object.entries(load).map(([name, units]) => [shortName(name), units]));
+}
+
 /** Returns `input` for `input_tokens`, `output` for `output_tokens`, and any other name unchanged. */
-export function shortName(dimension: string): string {
+function shortName(dimension: string): string {
   return dimension.replace(/^(input|output)_tokens$/, "$1");
 }

@@ -42,11 +42,15 @@ class Series {
   }
 }
 
+/** The counted input per thousand measured tokens, and the output. */
+type Samples = { permille: Series; output: Series };
+
 export class Estimates {
-  /** For each class, the counted input per thousand measured tokens, and the output. */
-  readonly #classes = new Map<string, { permille: Series; output: Series }>();
-  /** The input of each class by lane, which keeps one tenant's long conversations out of another's bill. */
-  readonly #lanes = new Recent<Series>(ESTIMATE.lane_series_max);
+  /** True once the provider has rejected `stream_options`, and has served the same request without it. */
+  rejectsStreamUsage = false;
+  readonly #classes = new Map<string, Samples>();
+  /** The samples of each class by lane, which keep one tenant's long conversations out of another's bill. */
+  readonly #lanes = new Recent<Samples>(ESTIMATE.lane_series_max);
   #identified = false;
   /** Undefined until the provider's headers have shown it. */
   #countsMaximum: boolean | undefined;
@@ -54,15 +58,18 @@ export class Estimates {
   #hasRunOut = false;
   #rejection: { until: number; caps: Caps } = { until: -Infinity, caps: {} };
 
-  /** Returns the capped load of a request. `view` is the resource, if it is known. */
-  load(endpoint: Endpoint, prompt: Prompt, view: Resource | undefined): Tokens {
+  /**
+   * Returns the capped load of a request. `view` is the resource, if it is known. Otherwise it is assumed
+   * to have a small cap, unless `isCautious` is false.
+   */
+  load(endpoint: Endpoint, prompt: Prompt, view: Resource | undefined, isCautious = true): Tokens {
     const charge = this.arrivalCharge(endpoint, prompt, view);
     if (charge && !isBilled(view)) return charge;
     const { permille, output } = this.#classOf(endpoint, prompt);
     const expected = endpoint.kind === "generate" ? Math.min(output.level, prompt.maximum ?? Infinity) : 0;
     const load = {
       input: Math.ceil((prompt.measured * permille.level) / 1000),
-      output: Math.max(expected, this.#reserved(endpoint, prompt, view)),
+      output: Math.max(expected, this.#reserved(endpoint, prompt, view, isCautious)),
     };
     return capped(load, view ? capsOfLimits(view.limits) : this.rejectedCaps);
   }
@@ -78,32 +85,27 @@ export class Estimates {
 
   /** Returns the input to report for a response that has none. `lane` is undefined if the lease has no bill. */
   guessInput(endpoint: Endpoint, prompt: Prompt, lane: string | undefined): number {
-    const own =
-      lane === undefined
-        ? this.#classOf(endpoint, prompt).permille
-        : this.#lanes.get(`${classKey(endpoint, prompt)} ${lane}`);
-    const { level } = own ?? inputSeries(prompt);
-    return Math.ceil((prompt.measured * level) / 1000);
+    return Math.ceil((prompt.measured * this.#samplesOf(endpoint, prompt, lane).permille.level) / 1000);
   }
 
   /** Returns the output to bill for an unfinished response, of which `text` tokens have passed. */
-  guessOutput(endpoint: Endpoint, prompt: Prompt, text: number): number {
-    return Math.min(Math.max(text, this.#classOf(endpoint, prompt).output.level), prompt.maximum ?? Infinity);
+  guessOutput(endpoint: Endpoint, prompt: Prompt, lane: string | undefined, text: number): number {
+    return Math.min(Math.max(text, this.usualOutput(endpoint, prompt, lane)), prompt.maximum ?? Infinity);
+  }
+
+  usualOutput(endpoint: Endpoint, prompt: Prompt, lane: string | undefined): number {
+    return this.#samplesOf(endpoint, prompt, lane).output.level;
   }
 
   learn(endpoint: Endpoint, prompt: Prompt, { input, output }: Used, lane?: string): void {
-    const series = this.#classOf(endpoint, prompt);
-    if (input !== undefined && prompt.measured > 0) {
-      const permille = Math.floor((1000 * Math.min(input, ESTIMATE.sample_max)) / prompt.measured);
-      series.permille.add(permille);
-      if (lane !== undefined) {
-        const key = `${classKey(endpoint, prompt)} ${lane}`;
-        const own = this.#lanes.get(key) ?? inputSeries(prompt);
-        own.add(permille);
-        this.#lanes.set(key, own);
-      }
+    if (input === undefined && output === undefined) return;
+    const own = this.#samplesOf(endpoint, prompt, lane);
+    if (lane !== undefined) this.#lanes.set(laneKey(endpoint, prompt, lane), own);
+    for (const samples of new Set([this.#classOf(endpoint, prompt), own])) {
+      if (input !== undefined && prompt.measured > 0)
+        samples.permille.add(Math.floor((1000 * Math.min(input, ESTIMATE.sample_max)) / prompt.measured));
+      if (output !== undefined) samples.output.add(Math.min(output, ESTIMATE.sample_max));
     }
-    if (output !== undefined) series.output.add(Math.min(output, ESTIMATE.sample_max));
   }
 
   /** Returns true if the server is the profile's own provider, and not merely compatible with it. */
@@ -133,19 +135,22 @@ export class Estimates {
     return now() < this.#rejection.until ? this.#rejection.caps : {};
   }
 
-  #classOf(endpoint: Endpoint, prompt: Prompt) {
+  #classOf(endpoint: Endpoint, prompt: Prompt): Samples {
     const key = classKey(endpoint, prompt);
-    const series = this.#classes.get(key) ?? {
-      permille: inputSeries(prompt),
-      output: new Series(ESTIMATE.initial_output),
-    };
-    this.#classes.set(key, series);
-    return series;
+    const samples = this.#classes.get(key) ?? firstSamples(prompt);
+    this.#classes.set(key, samples);
+    return samples;
   }
 
-  #reserved(endpoint: Endpoint, prompt: Prompt, view: Resource | undefined): number {
-    const isAssumed =
-      this.#hasRunOut || !endpoint.reservation?.doubtful || needsProtection(view, prompt.maximum ?? 0);
+  /** Returns the samples of a lane, or without one those of the whole class. */
+  #samplesOf(endpoint: Endpoint, prompt: Prompt, lane: string | undefined): Samples {
+    if (lane === undefined) return this.#classOf(endpoint, prompt);
+    return this.#lanes.get(laneKey(endpoint, prompt, lane)) ?? firstSamples(prompt);
+  }
+
+  #reserved(endpoint: Endpoint, prompt: Prompt, view: Resource | undefined, isCautious = true): number {
+    const mayOverrun = view ? smallCap(view, prompt.maximum ?? 0) !== undefined : isCautious;
+    const isAssumed = this.#hasRunOut || !endpoint.reservation?.doubtful || mayOverrun;
     const reserves = this.#countsMaximum ?? (isAssumed && this.identify(endpoint));
     return reserves ? endpoint.reservedOutput(prompt, prompt.measured) : 0;
   }
@@ -156,8 +161,13 @@ function classKey({ kind }: Endpoint, { measured, cached, hiddenInput }: Prompt)
   return [kind, cached, hiddenInput, size].join();
 }
 
-function inputSeries({ cached }: Prompt): Series {
-  return new Series(cached ? ESTIMATE.initial_cached_permille : ESTIMATE.initial_permille);
+function laneKey(endpoint: Endpoint, prompt: Prompt, lane: string): string {
+  return `${classKey(endpoint, prompt)} ${lane}`;
+}
+
+function firstSamples({ cached }: Prompt): Samples {
+  const permille = new Series(cached ? ESTIMATE.initial_cached_permille : ESTIMATE.initial_permille);
+  return { permille, output: new Series(ESTIMATE.initial_output) };
 }
 
 /** Returns true for a resource whose budgets or prices need the real tokens. */
@@ -178,11 +188,6 @@ export function hasOnlyProviderQuotas(view: Resource | undefined): boolean {
   return Object.entries(view.limits).every(
     ([name, { kind }]) => kind === "rate" && /^(rpm|[io]?tpm)$/.test(name),
   );
-}
-
-/** Returns true if the resource may have a budget or a cap that its first requests could overrun. */
-function needsProtection(view: Resource | undefined, maximum: number): boolean {
-  return !view || Boolean(view.budgets?.length || view.shadow_budgets?.length || smallCap(view, maximum));
 }
 
 /** Returns false for a resource whose limits need the real tokens. */

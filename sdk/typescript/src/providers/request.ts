@@ -17,6 +17,7 @@ import {
   tokens,
   USAGE,
 } from "./profile.js";
+import { type PaidWork, WORK_RULES, type WorkRule, workOf } from "./work.js";
 
 export interface Model {
   name: string;
@@ -47,6 +48,7 @@ export class Endpoint {
   /** The profile's rule for reserving the maximum output. */
   readonly reservation: Reservation | undefined;
   readonly #path: string;
+  readonly #workRules: readonly WorkRule[];
 
   constructor(
     readonly provider: Provider,
@@ -54,13 +56,33 @@ export class Endpoint {
     readonly url: URL,
   ) {
     this.#path = decoded(url.pathname);
-    const is = (ends: string[] = []) => method === "POST" && ends.some((end) => this.#path.endsWith(end));
+    const is = (ends: string[] = []) => this.isPostTo(ends);
     this.format = formatOf(provider);
     this.kind = (["generate", "embed"] as const).find((kind) => is(this.format?.[kind]));
     this.mayHaveUsage = method === "POST" && this.format !== undefined && !is(USAGE.not_after);
     this.isFree = this.format !== undefined && (method !== "POST" || is(BILLING.free_after));
     this.isLimitedSeparately = is(provider.limited_separately);
     this.reservation = provider.reserves?.find(({ path }) => is([path]));
+    this.#workRules = WORK_RULES.filter(({ paths }) => is(paths));
+  }
+
+  /** Returns true for a POST whose path has one of these ends. */
+  isPostTo(ends: readonly string[]): boolean {
+    return this.method === "POST" && ends.some((end) => this.#path.endsWith(end));
+  }
+
+  /** True if `work` depends on the body. */
+  get hasWorkInBody(): boolean {
+    return this.#workRules.some(({ model, unit }) => model ?? unit);
+  }
+
+  /** Returns the paid work that the load of a request does not show. */
+  work(body: Body): PaidWork | undefined {
+    const listed = this.#workRules.length > 0 && workOf(this.#workRules, this.model(body)?.name, body);
+    if (listed) return listed;
+    const { json } = body;
+    const isBackground = this.kind === "generate" && isObject(json) && json[BILLING.background_key] === true;
+    return isBackground && !this.#maximum(json) ? { pricedBy: [] } : undefined;
   }
 
   model({ json, formModel, isCompressed = false }: Body): Model | undefined {
@@ -93,15 +115,19 @@ export class Endpoint {
 
     const text = measure(select(json, ...format.input), false);
     const schemas = measure(select(json, ...format.schemas), true);
-    const positive = (paths: string[]) => counts(json, ...paths).find(Boolean);
-    const maximum = positive(format.max_output);
     return {
       measured: tokens(text.bytes + schemas.bytes),
-      maximum: maximum && Math.min(maximum * (positive(format.choices) ?? 1), Number.MAX_SAFE_INTEGER),
+      maximum: this.#maximum(json),
       cached: !provider.counts_cached && (text.marked || schemas.marked || hasCacheMarker(json)),
       hiddenInput: select(json, ...format.hidden_input).length > 0,
       background: json[BILLING.background_key] === true,
     };
+  }
+
+  #maximum(json: unknown): number | undefined {
+    const positive = (paths: string[] = []) => counts(json, ...paths).find(Boolean);
+    const maximum = positive(this.format?.max_output);
+    return maximum && Math.min(maximum * (positive(this.format?.choices) ?? 1), Number.MAX_SAFE_INTEGER);
   }
 }
 

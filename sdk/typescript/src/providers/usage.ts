@@ -9,7 +9,7 @@ import { Buffer } from "node:buffer";
 import { StringDecoder } from "node:string_decoder";
 import { parseJson } from "../transport.js";
 import { isObject } from "../validate.js";
-import type { Frames } from "./bedrock.js";
+import { Frames, STREAM_TYPE } from "./bedrock.js";
 import { type Bill, ROOTS } from "./bill.js";
 import { ERRORS, firstSum, select, selector, tokens, USAGE, withParts } from "./profile.js";
 import { errorIn } from "./rejections.js";
@@ -35,7 +35,16 @@ let deferredInProcess = 0;
 /** Tokens by dimension. An unknown dimension keeps its charge. */
 export type Used = { input?: number | undefined; output?: number | undefined };
 
-/** Consumes a JSON body or a stream of server-sent events. */
+/** The form of a body: one JSON value, server-sent events, JSON lines, or Bedrock's binary frames. */
+export type Framing = "body" | "events" | "lines" | "frames";
+
+export function framingOf(contentType: string): Framing {
+  if (contentType.includes(STREAM_TYPE)) return "frames";
+  if (contentType.includes("text/event-stream")) return "events";
+  return USAGE.json_lines.some((type) => contentType.includes(type)) ? "lines" : "body";
+}
+
+/** Consumes a JSON body or a stream of events. */
 export class Meter {
   /** The latest counts that the response has reported. */
   readonly reported: Used = {};
@@ -45,6 +54,8 @@ export class Meter {
   started = false;
   /** True after the end of the body, or `data: [DONE]`. */
   finished = false;
+  readonly isStream: boolean;
+  readonly #frames: Frames | undefined;
   readonly #textsOf: (event: unknown) => unknown[];
   readonly #decoder = new StringDecoder();
   #deferred = "";
@@ -59,13 +70,13 @@ export class Meter {
   constructor(
     private readonly endpoint: Endpoint,
     private readonly status: number,
-    readonly isStream: boolean,
-    /** Set for a binary stream. */
-    private readonly frames?: Frames,
+    private readonly framing: Framing = "body",
     /** Set if the lease has a spend. */
-    readonly bill?: Bill,
+    private readonly bill?: Bill,
   ) {
-    this.#textsOf = selector((isStream && endpoint.format?.stream_text) || []);
+    this.isStream = framing !== "body";
+    this.#frames = framing === "frames" ? new Frames() : undefined;
+    this.#textsOf = selector((this.isStream && endpoint.format?.stream_text) || []);
   }
 
   /** The tokens of text since the stream last reported its output. Known after `finish`. */
@@ -96,8 +107,8 @@ export class Meter {
   }
 
   push(chunk: Uint8Array): void {
-    if (this.frames) {
-      for (const event of this.frames.push(chunk)) this.#read(event);
+    if (this.#frames) {
+      for (const event of this.#frames.push(chunk)) this.#read(event);
       return;
     }
     let text = this.#decoder.write(Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength));
@@ -170,19 +181,21 @@ export class Meter {
   }
 
   #readLine(line: string): void {
-    if (!line.startsWith("data:")) return;
-    const data = line.slice("data:".length).trim();
+    const prefix = this.framing === "lines" ? "" : "data:";
+    if (!line.startsWith(prefix)) return;
+    const data = line.slice(prefix.length).trim();
     if (data === "[DONE]") this.finished = true;
     else if (data.startsWith("{")) this.#read(parseJson(data));
   }
 
   #read(event: unknown): void {
     if (!isObject(event)) return;
+    const isFirst = !this.started;
     this.started = true;
     this.error ??= errorIn(event, this.status);
     if (this.status >= 400) return;
     const hasUsage = usageObjects(event).length > 0;
-    if (hasUsage) this.bill?.read(event);
+    if (hasUsage || isFirst || !this.isStream) this.bill?.read(event, !this.isStream);
     const { input, output }: Used = hasUsage ? usageOf(this.endpoint, event) : {};
     this.reported.input = input ?? this.reported.input;
     let bytes = 0;

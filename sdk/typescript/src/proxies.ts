@@ -1,0 +1,50 @@
+/**
+ * Requests whose upstream is `ratequeue proxy`, which takes its own lease for them.
+ *
+ * The proxy must know their tenant, and that they are paid for. No provider may see either, so an origin
+ * gets these headers only after it has responded as a proxy.
+ */
+
+import { controlHeaders } from "./controls.js";
+import { discardBody } from "./pass-through.js";
+import { processWide } from "./process-wide.js";
+import { Recent } from "./recent.js";
+import { parseJson } from "./transport.js";
+import type { RequestOptions } from "./types.js";
+
+const PAID = "ratequeue-paid";
+
+const origins = processWide("proxies", () => new Recent<true>());
+
+export interface Hop {
+  origin: string;
+  options: RequestOptions;
+  /** The budgets that have been charged, if a lease pays for the request. */
+  paid: readonly string[] | undefined;
+  /** False if the body can be read only once. */
+  isRepeatable: boolean;
+  /** Sends the request, with some more headers. */
+  send(headers?: Record<string, string>): Promise<Response>;
+}
+
+/** Sends a request. If it turns out to have met a proxy that needs its tenant, it is sent once more. */
+export async function sendPastProxy({ origin, options, paid, isRepeatable, send }: Hop): Promise<Response> {
+  const sendToProxy = () =>
+    send({ ...controlHeaders(options), ...(paid && { [PAID]: JSON.stringify(paid) }) });
+  if (origins.has(origin)) return sendToProxy();
+  const response = await send();
+  // After a redirect, the response may be from another origin.
+  if (!response.headers.has("ratequeue-proxy") || response.redirected) return response;
+  origins.set(origin, true);
+  const lacksTenant = response.status === 400 && response.headers.has("ratequeue-missing");
+  if (!lacksTenant || !isRepeatable || (options.lane ?? options.metadata) == null) return response;
+  discardBody(response);
+  return sendToProxy();
+}
+
+/** Returns the budgets that a proxy has charged, if it has billed the request. */
+export function paidAtProxy(headers: Headers): string[] | undefined {
+  const header = headers.get(PAID);
+  const names = header === null ? undefined : parseJson(header);
+  return Array.isArray(names) && names.every((name) => typeof name === "string") ? names : undefined;
+}
