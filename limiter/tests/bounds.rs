@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use ratequeue_limiter::{
     Acquire, Applied, Command, Condition, Cost, Extent, Kind, LEVEL_MAX, LeaseId, LeaseSpec,
     LimitDraft, LimitName, Load, LogTime, Metadata, Priority, PutResource, QueueSpec, RecordKey,
-    Release, Reply, RequestId, ResourceName, ResourceSpec, State, TtlMs, WaitMs, caps,
+    Release, Reply, RequestId, ResourceName, ResourceSpec, State, TtlMs, WaitMs, Withdraw, caps,
 };
 
 /// The number of acquires in one log entry.
@@ -267,4 +267,27 @@ fn a_checkpoint_omits_leases_created_and_evicted_since_the_last() {
     let (_, records) = checkpoint(&mut group, Extent::Since(before));
     let deleted = records.iter().filter(|(_, record)| record.is_none()).map(|(key, _)| *key);
     assert_eq!(deleted.collect::<Vec<_>>(), [RecordKey::RememberedRequest(1), RecordKey::Lease(1)]);
+}
+
+/// The markers of cancelled keys leave half of the retained changes to real ones, and expire.
+#[test]
+fn markers_fill_only_their_part_of_the_retained_changes() {
+    let withdraw = |n| {
+        let Command::Acquire(acquire) = Group::acquire(n) else { panic!("not an acquire") };
+        Command::Withdraw(Box::new(Withdraw { acquire, is_shared: false }))
+    };
+    let (mut group, max) = (Group::new(), caps::MARKERS_MAX as u64);
+    group.apply(vec![Command::RaiseLevel(LEVEL_MAX)]);
+    for batch in 0..=max / BATCH {
+        group.apply((batch * BATCH..(batch + 1) * BATCH).map(withdraw).collect());
+    }
+    assert!(!group.state.has_marker_space());
+    // The put is retained too, so the last of these has no marker.
+    assert_eq!(group.acquire_all(max - BATCH..max).len(), 1);
+
+    group.now = LogTime(120_000_000);
+    for _ in 0..BATCH {
+        group.apply(vec![Command::Tick]);
+    }
+    assert!(group.state.has_marker_space());
 }

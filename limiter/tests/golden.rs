@@ -23,7 +23,7 @@ const OUTCOMES_LISTED_MAX: usize = 12;
 /// The maximum number of reports that `sync` applies before it fails.
 const REPORTS_MAX: usize = 5;
 /// The expected number of scripts, so that a missing script fails the test.
-const SCRIPTS: usize = 367;
+const SCRIPTS: usize = 374;
 
 /// The runner of one script.
 struct Script {
@@ -200,7 +200,7 @@ impl Script {
                         billed: language::billing::billed(args)?,
                         counted: language::billing::counted(args)?,
                         counted_window_ms: args.lookup_parse("counted_window_ms")?,
-                        details: None,
+                        details: language::billing::details(args)?,
                         basis: language::billing::basis(args)?,
                     }),
                 )

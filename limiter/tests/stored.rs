@@ -561,7 +561,7 @@ fn budgets_prices_and_daily_usage_keep_their_bytes() {
 
     let entries = |entry| Patch::Set(vec![BudgetEntry::new(entry).unwrap()]);
     let patch = ResourcePatch {
-        budgets: entries("t:{lane}"),
+        budgets: entries("t:{lane=default}"),
         shadow_budgets: entries("missing"),
         prices: Patch::Set([(PriceKey::new("input").unwrap(), Some(2_500_000))].into()),
         usage_days: Patch::Set(35),
@@ -608,6 +608,59 @@ fn budgets_prices_and_daily_usage_keep_their_bytes() {
         Command::Release(Release { counted_window_ms: Some(60), ..Release::new(id, None) });
     assert_eq!(window.level(), ratequeue_limiter::LEVEL_COUNTED_WINDOW);
     assert_eq!(hex(&window), "0401ebe28cf20dffffffffffffffffff0104013c0000");
+}
+
+#[test]
+fn earmarks_itemized_bills_and_withdrawals_keep_their_bytes() {
+    use ratequeue_limiter::{BillDetails, BillTerms, BudgetEntry, LEVEL_EDITS, PriceKey, Withdraw};
+
+    let units =
+        |name, units| Load::Map(BTreeMap::from([(LimitName::new(name).unwrap(), units)]).into());
+    let Command::PutResource(mut priced) = put("api") else { panic!("not a put") };
+    priced.spec.prices = BTreeMap::from([(PriceKey::new("input").unwrap(), 1_000_000)]).into();
+    priced.spec.budgets = vec![BudgetEntry::new("t:{lane}").unwrap()];
+    let Command::PutResource(mut budget) = put("t:default") else { panic!("not a put") };
+    budget.spec.limits.remove("slots");
+    let day = BeginPeriod { calendar: Calendar::UTC_DAYS, number: 86_400, remaining_ms: 1_000 };
+    let priced = Command::PutResource(priced);
+    let mut state = State::at_level(LEVEL_EDITS);
+    state.apply(
+        1,
+        LogTime(0),
+        vec![priced.clone(), Command::PutResource(budget), Command::BeginPeriod(day)],
+    );
+
+    let with_terms = |key| {
+        let Command::Acquire(acquire) = acquire(key, units("input", 10)) else {
+            panic!("no acquire")
+        };
+        let terms = BillTerms {
+            names_default_lane: true,
+            earmark: Some(units("input", 30)),
+            priced_by: Some(vec![PriceKey::new("input").unwrap()]),
+            paid: (key == "b").then(Vec::new),
+        };
+        Acquire { terms: terms.boxed(), ..acquire }
+    };
+    // The resource has two slots, so the last two wait.
+    let acquires = ["a", "b", "c", "d"].map(|key| Command::Acquire(with_terms(key)));
+    let mut outcomes = state.apply(2, LogTime(1), acquires.to_vec()).outcomes;
+    let Ok(Reply::Acquired(lease)) = &outcomes[0] else { panic!("{outcomes:?}") };
+    let details =
+        BillDetails { estimated_part: Some(units("cache_read", 2)), ..BillDetails::default() };
+    let billed = Some(units("cache_read", 7));
+    let release = Release { billed, details: details.boxed(), ..Release::new(lease.id, None) };
+    let withdraw = Withdraw { acquire: with_terms("e"), is_shared: false };
+    let commands = vec![Command::Release(release), Command::Withdraw(Box::new(withdraw))];
+    outcomes.extend(state.apply(3, LogTime(2), commands.clone()).outcomes);
+
+    let commands = [&[priced, acquires[1].clone()][..], &commands].concat();
+    assert!(commands.iter().all(|command| command.level() == LEVEL_EDITS));
+    let mut lines = format!("commands: {}\noutcomes: {}\n", hex(&commands), hex(&outcomes));
+    for (key, record) in state.to_records() {
+        lines += &format!("{key:?}: {}\n", hex(&(key, &record)));
+    }
+    assert_eq!(lines, include_str!("stored/bills.hex"), "\nthe format changed:\n{lines}");
 }
 
 #[test]

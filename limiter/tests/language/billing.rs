@@ -5,15 +5,18 @@
 //!     [usage_days=N] [fail_fast=true]
 //! put with claim=N, patch and delete: [scope='PATTERN PATTERN']
 //! release KEY [billed=DIM.N/DIM.N] [counted=LOAD] [counted_window_ms=N] [basis=estimated|unused]
+//!     [guessed=DIM.N/DIM.N] [spend=N] [estimated_spend=N] [paid='BUDGET BUDGET']
+//! acquire: [earmark=DIM.N/DIM.N] [priced_by='KEY KEY'] [paid='BUDGET BUDGET']
 //! usage [prefix=TEXT] [lane=LANE] [from=DAY] [to=DAY]: the rows of daily usage
+//! usage itemized=true [...]: also their estimated spend, billed units and missing prices
 //! usage period=month [...]: the monthly rows, their estimated spend and their gaps
 //! ```
 //! An `ENTRY` names a budget, as in `t:{lane}`.
 
 use goldenscript::{Argument, ArgumentConsumer};
 use ratequeue_limiter::{
-    BudgetEntry, BudgetScope, Load, NamePattern, PriceKey, ResourcePatch, State, UsageFilter,
-    UsagePeriod, UsageRow,
+    BadName, BillDetails, BillTerms, BudgetEntry, BudgetScope, Load, NamePattern, PriceKey,
+    ResourceName, ResourcePatch, State, UsageFilter, UsagePeriod, UsageRow,
 };
 
 use super::{Result, load, number, parse_patch, sharing, take};
@@ -54,6 +57,36 @@ pub fn billed(args: &mut ArgumentConsumer<'_>) -> Result<Option<Load>> {
     take(args, "billed").map(load).transpose()
 }
 
+/// Parses the terms of an acquire for its budgets.
+pub fn terms(args: &mut ArgumentConsumer<'_>) -> Result<Option<Box<BillTerms>>> {
+    let terms = BillTerms {
+        earmark: take(args, "earmark").map(load).transpose()?,
+        priced_by: names(args, "priced_by", PriceKey::new)?,
+        paid: names(args, "paid", ResourceName::new)?,
+        ..BillTerms::default()
+    };
+    Ok(terms.boxed())
+}
+
+/// Parses the details of the bill in a release.
+pub fn details(args: &mut ArgumentConsumer<'_>) -> Result<Option<Box<BillDetails>>> {
+    let details = BillDetails {
+        estimated_part: take(args, "guessed").map(load).transpose()?,
+        spend: take(args, "spend").map(number).transpose()?,
+        estimated_spend: take(args, "estimated_spend").map(number).transpose()?,
+        paid: names(args, "paid", ResourceName::new)?,
+    };
+    Ok(details.boxed())
+}
+
+fn names<T>(
+    args: &mut ArgumentConsumer<'_>,
+    key: &str,
+    parse: fn(&str) -> std::result::Result<T, BadName>,
+) -> Result<Option<Vec<T>>> {
+    Ok(take(args, key).map(|text| text.split_whitespace().map(parse).collect()).transpose()?)
+}
+
 /// Runs the `usage` query. Daily rows are read in pages of two, to exercise paging.
 pub fn usage(state: &State, args: &mut ArgumentConsumer<'_>) -> Result<String> {
     let filter = UsageFilter {
@@ -69,7 +102,8 @@ pub fn usage(state: &State, args: &mut ArgumentConsumer<'_>) -> Result<String> {
     let next =
         |(_, after): &(_, Option<_>)| Some(state.daily_usage(&filter, Some(after.as_ref()?), 2));
     let pages = std::iter::successors(Some(state.daily_usage(&filter, None, 2)), next);
-    let lines: Vec<_> = pages.flat_map(|(rows, _)| rows).map(format_row).collect();
+    let format = if take(args, "itemized").is_some() { format_items } else { format_row };
+    let lines: Vec<_> = pages.flat_map(|(rows, _)| rows).map(format).collect();
     Ok(if lines.is_empty() { "no usage".to_owned() } else { lines.join("\n") })
 }
 
@@ -82,6 +116,17 @@ fn format_months(state: &State, filter: &UsageFilter) -> String {
     let gaps = gaps.iter().map(|gap| format!("gap until day {}: {:?}", gap.to, gap.cause));
     let lines: Vec<_> = rows.chain(gaps).collect();
     if lines.is_empty() { "no usage".to_owned() } else { lines.join("\n") }
+}
+
+fn format_items(row: UsageRow) -> String {
+    let UsageRow { key, leases, estimated, spend, estimated_spend, billed, unpriced, .. } = row;
+    format!(
+        "{} {}: {estimated} of {leases} estimated, {} of spend {}, billed {billed:?}, unpriced {unpriced:?}",
+        key.resource,
+        key.lane,
+        estimated_spend.unwrap_or(0),
+        spend.unwrap_or(0)
+    )
 }
 
 fn format_row(

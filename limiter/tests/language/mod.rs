@@ -438,7 +438,7 @@ pub fn acquire(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Acquire> 
         metadata: Metadata::default(),
         lane: sharing::lane(args)?,
         alternatives: sharing::alternatives(args)?,
-        terms: None,
+        terms: billing::terms(args)?,
     };
 
     let mut metadata = BTreeMap::new();
