@@ -49,10 +49,13 @@ function isEarmarked(error: unknown): error is Rejected {
   return error.violated.every((cause) => cause.startsWith("earmark:"));
 }
 
-function timeout({ budget, violated, retryAfterMs, status }: Rejected, timeoutMs: number): WaitTimeout {
+function timeout(
+  { budget, violated, retryAfterMs, status, limits }: Rejected,
+  timeoutMs: number,
+): WaitTimeout {
   const cause = `running requests may still use all that is left of the budget ${budget}`;
   const message = `Not granted after ${timeoutMs} ms: ${cause}. Raise timeoutMs, or lower their max_tokens.`;
-  return new WaitTimeout(message, { code: "wait-timeout", status, budget, violated, retryAfterMs });
+  return new WaitTimeout(message, { code: "wait-timeout", status, budget, violated, retryAfterMs, limits });
 }
 
 async function pause(ms: number, signals: (Signal | undefined)[]): Promise<void> {

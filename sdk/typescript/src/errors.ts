@@ -20,6 +20,8 @@ export interface ErrorDetails {
   noEffect?: boolean | undefined;
   /** The unparsed `RateLimit` header. */
   rateLimit?: string | undefined;
+  /** The remaining quota, in place of that header. */
+  limits?: Readonly<Record<string, LimitStatus>> | undefined;
 }
 
 /** Base class of all errors of this package. Each `name` is a literal, because minifiers rename classes. */
@@ -51,7 +53,10 @@ export class Blocked extends RateQueueError {
   override name = "Blocked";
   /** Estimated time until a retry can succeed. */
   readonly retryAfterMs: number | undefined;
-  /** The exhausted limits (`lane:NAME` for a lane's ceiling), `pause:CAUSE`, or `queue` for other waiters. */
+  /**
+   * The exhausted limits (`lane:NAME` for a lane's ceiling), `pause:CAUSE`, `queue` for other waiters, or
+   * `earmark:NAME` if running requests may still use the rest of a budget.
+   */
   readonly violated: readonly string[];
   /** The remaining quota, as in `Lease.limits`. For a pool, it has only budgets. */
   declare readonly limits: Readonly<Record<string, LimitStatus>>;
@@ -61,7 +66,7 @@ export class Blocked extends RateQueueError {
     this.retryAfterMs = details.retryAfterMs;
     this.violated = details.violated ?? [];
     // A private field would make the types of the ESM and CommonJS builds incompatible.
-    Object.defineProperty(this, "limits", { get: () => parseRemaining(details.rateLimit) });
+    Object.defineProperty(this, "limits", { get: () => details.limits ?? parseRemaining(details.rateLimit) });
   }
 }
 

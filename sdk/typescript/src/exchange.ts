@@ -66,11 +66,13 @@ export class Exchange implements Work {
   ) {
     const { load } = plan;
     const { view, releaseLocal } = lease.grant;
-    const isPriced = view.spend !== undefined || (options.cost !== undefined && !releaseLocal);
+    const hasCost = options.cost !== undefined && !releaseLocal;
+    const isPriced = view.spend !== undefined || hasCost;
     this.#attempt = new Attempt({
       ...plan,
       load: typeof load === "number" ? load : dimensionsOf(load),
       isPriced,
+      hasCost,
       billedLane: isPriced || hasBill(view) ? (view.lane ?? "default") : undefined,
     });
     lease.work = this;
@@ -231,17 +233,15 @@ export class Exchange implements Work {
   }
 
   /** Returns the fields of the release that the application's `cost` decides. */
-  #ownPrice({ billed, estimated_part }: Charge, used: Load): Report {
+  #ownPrice(charge: Charge, used: Load): Report {
     const { cost, model } = this.options;
-    const { bill, keepsLoad } = this.#attempt;
+    const { bill } = this.#attempt;
     if (!cost || !bill) return {};
-    // The application's load may have no tokens, which would make the request free.
-    const isReported = billed !== undefined || (bill.counts.input !== undefined && !keepsLoad);
-    const items = isReported ? this.#attempt.itemize(bill) : { units: dimensionsOf(used), guessed: {} };
     const { status, headers = new Headers() } = this.#head ?? {};
-    const details = { serviceTier: bill.serviceTier, model: bill.model, usage: bill.usage, status, headers };
+    const { serviceTier, region, usage } = bill;
+    const details = { serviceTier, region, model: bill.model, usage, status, headers };
     try {
-      return spendOf(cost, model, items, details, estimated_part !== undefined);
+      return spendOf(cost, model, this.#attempt.itemsForCost(bill, used), details, charge);
     } catch (error) {
       const message = `cost failed for ${this.plan.resource}, so the resource's prices apply as an estimate`;
       this.context.cluster.warnOnce(`${message}: ${messageOf(error)}`, message);

@@ -15,6 +15,7 @@ import { type Body, NO_BODY, readBody, readForm } from "./providers/body.js";
 import { BILLING, detect, detectForTokens, type Provider, providerNamed } from "./providers/profile.js";
 import { Endpoint, type Model } from "./providers/request.js";
 import { withUsage } from "./providers/stream-usage.js";
+import { isProxy } from "./proxies.js";
 import { rejection } from "./rejection.js";
 import { headersOf, type Outgoing, requestIn, Sender, withContent } from "./sender.js";
 import { isResourceName } from "./validate.js";
@@ -64,7 +65,9 @@ export class LimitedRequest {
   async send(next: Fetch, outer: Marks): Promise<Response> {
     const { context, templates, defaults, ignoreHeaders, load, cost } = this.policy;
     const enclosing = currentScope();
-    const controls = ignoreHeaders ? {} : { ...outer.controls, ...this.#controls };
+    // An outer layer has removed the application's headers. For a proxy, it has added its own.
+    const own = outer.controls && isProxy(this.outgoing.url.origin) ? {} : this.#controls;
+    const controls = ignoreHeaders ? {} : { ...outer.controls, ...own };
     let scope: Scope;
     try {
       const layers = [outer.tenant, defaults, enclosing, parseControls(controls, enclosing)];

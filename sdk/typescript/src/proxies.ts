@@ -13,6 +13,7 @@ import { parseJson } from "./transport.js";
 import type { RequestOptions } from "./types.js";
 
 const PAID = "ratequeue-paid";
+const PROXY = "ratequeue-proxy";
 
 const origins = processWide("proxies", () => new Recent<true>());
 
@@ -27,14 +28,18 @@ export interface Hop {
   send(headers?: Record<string, string>): Promise<Response>;
 }
 
+export function isProxy(origin: string): boolean {
+  return origins.has(origin);
+}
+
 /** Sends a request. If it turns out to have met a proxy that needs its tenant, it is sent once more. */
 export async function sendPastProxy({ origin, options, paid, isRepeatable, send }: Hop): Promise<Response> {
   const sendToProxy = () =>
     send({ ...controlHeaders(options), ...(paid && { [PAID]: JSON.stringify(paid) }) });
-  if (origins.has(origin)) return sendToProxy();
+  if (isProxy(origin)) return sendToProxy();
   const response = await send();
   // After a redirect, the response may be from another origin.
-  if (!response.headers.has("ratequeue-proxy") || response.redirected) return response;
+  if (!response.headers.has(PROXY) || response.redirected) return response;
   origins.set(origin, true);
   const lacksTenant = response.status === 400 && response.headers.has("ratequeue-missing");
   if (!lacksTenant || !isRepeatable || (options.lane ?? options.metadata) == null) return response;
@@ -44,7 +49,7 @@ export async function sendPastProxy({ origin, options, paid, isRepeatable, send 
 
 /** Returns the budgets that a proxy has charged, if it has billed the request. */
 export function paidAtProxy(headers: Headers): string[] | undefined {
-  const header = headers.get(PAID);
+  const header = headers.has(PROXY) ? headers.get(PAID) : null;
   const names = header === null ? undefined : parseJson(header);
   return Array.isArray(names) && names.every((name) => typeof name === "string") ? names : undefined;
 }

@@ -134,13 +134,15 @@ export type Cost = (
   details: CostDetails,
 ) => number | string | null | undefined;
 
-/** The billed units in parts that do not overlap, without the prefix of a service tier. */
+/** The billed units in parts that do not overlap, without the prefix of a service tier or a region. */
 export type CostUsage = Billed & Readonly<Record<"input" | "output" | "cache_read" | "cache_write", number>>;
 
 /** The parts of a response that may decide its price. */
 export interface CostDetails {
   /** The service tier that prefixes the billed tokens, such as `priority`. Undefined for the standard tier. */
   serviceTier: string | undefined;
+  /** The region that prefixes the billed tokens, `us` or `eu`. Undefined unless it has its own prices. */
+  region: string | undefined;
   /** The model that the response names, which may have a date. */
   model: string | undefined;
   /** The provider's own last usage object. */

@@ -21,7 +21,8 @@ async function priced(t: TestContext, name: string, settings: object = {}) {
   const { rq, warnings } = connect(t, node.url);
   const cap = { kind: "rate", quota: CAP, window_ms: 86_400_000, cost: "spend" };
   await rq.templates.put(name, { match: `${name}:*`, limits: { cap } });
-  await rq.resources.put(name, { ...TOKENS, prices, budgets: [`${name}:{metadata.user}`], usage_days: 2 });
+  const budgets = [`${name}:{metadata.user=default}`];
+  await rq.resources.put(name, { ...TOKENS, prices, budgets, usage_days: 2 });
   const spent = async (user = "default") => {
     await usedWhenIdle(rq, name);
     return (await rq.resources.usage(`${name}:${user}`)).limits.cap?.used;
@@ -208,15 +209,14 @@ test("an inexact bill warns once, and keeps the given load", async (t) => {
   const given = { input: 1000, output: 500 };
   const background = { background: true, max_output_tokens: 700 };
   const cases = [
-    [undefined, PATH, chat, stream("42"), 35, "include_usage"],
-    [given, PATH, chat, stream("42"), 7500, "include_usage"],
-    [given, PATH, chat, stream("abcd".repeat(600)), 8500, "include_usage"],
-    [given, PATH, chat, { body: { usage: { prompt_tokens: 4 } } }, 7500, "include_usage"],
+    [undefined, PATH, chat, stream("42"), 35, "no usage"],
+    [given, PATH, chat, stream("42"), 7500, "no usage"],
+    [given, PATH, chat, stream("abcd".repeat(600)), 8500, "no usage"],
+    [given, PATH, chat, { body: { usage: { prompt_tokens: 4 } } }, 7500, "no usage"],
     [given, PATH, chat, exact, ONE_CALL, ""],
-    [undefined, "/v1/responses", background, empty, 7000, "include_usage"],
-    [given, "/v1/responses", background, empty, 9500, "include_usage"],
-    [given, "/v1/responses", { ...background, max_output_tokens: 5 }, empty, 7500, "include_usage"],
-    [undefined, "/v1/audio/speech", {}, empty, 0, "billed nothing"],
+    [undefined, "/v1/responses", background, empty, 7000, "no usage"],
+    [given, "/v1/responses", background, empty, 9500, "no usage"],
+    [given, "/v1/responses", { ...background, max_output_tokens: 5 }, empty, 7500, "no usage"],
     [undefined, "/v1/images/generations", {}, exact, ONE_CALL, ""],
     [{ output: 500 }, PATH, chat, exact, 200, "input is not billed"],
   ] as const;

@@ -57,10 +57,10 @@ async function streaming(t: TestContext, ...events: object[]): Promise<string> {
 const delta = (tokens: number) => ({ choices: [{ delta: { content: "abcd".repeat(tokens) } }] });
 const usage = { usage: { prompt_tokens: 12, completion_tokens: 30 } };
 const STREAMS = {
-  short: { events: [delta(20)], spend: 3010, estimated: 3010 },
-  long: { events: [delta(500)], spend: 6010, estimated: 6010 },
+  short: { events: [delta(20)], spend: 3010, estimated: 2010 },
+  long: { events: [delta(500)], spend: 6010, estimated: 5010 },
   counted: { events: [delta(20), usage], spend: 1312, estimated: 0 },
-  priority: { events: [{ ...usage, service_tier: "priority" }], spend: 1312, estimated: 1312 },
+  priority: { events: [{ ...usage, service_tier: "priority" }], spend: 1312, estimated: 312 },
 };
 
 for (const [kind, { events, ...expected }] of Object.entries(STREAMS)) {
@@ -76,7 +76,7 @@ for (const [kind, { events, ...expected }] of Object.entries(STREAMS)) {
       assert.equal((await admin.resources.stats(name)).held, 1);
       await (ending === "cancel" ? reader?.cancel() : ending === "abort" ? abort.abort() : rq.close());
       assert.deepEqual(await bill(), expected);
-      assert.equal(warnings.length, kind === "priority" ? 1 : 0, warnings.join());
+      assert.deepEqual(warnings, []);
     });
   }
 }

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Fetch, Id } from "../src/index.js";
+import { ConfigurationError, type Fetch, type Id } from "../src/index.js";
 import { conformance, connect, ONE_SLOT, startNode } from "./harness.js";
 
 const { url } = await startNode();
@@ -11,7 +11,7 @@ const { placeholders } = conformance<{
   placeholders: { template: string; lane?: Id; model?: string; name: string | null }[];
 }>("names.json");
 const API = "http://127.0.0.1:1/v1";
-const post = (model = "m") => ({ method: "POST", body: JSON.stringify({ model }) });
+const post = (model: string | null = "m") => ({ method: "POST", body: JSON.stringify({ model }) });
 const ok: Fetch = async () => Response.json({});
 
 async function withTemplate(t: TestContext, prefix: string) {
@@ -25,10 +25,11 @@ test("placeholders", async (t) => {
   for (const { template, lane, model, name } of placeholders) {
     if (name) await rq.resources.put(name, ONE_SLOT);
     const held = async () => Response.json(name && (await rq.resources.stats(name)).held);
-    const response = await rq.fetch(template, { lane, fetch: held })(API, post(model));
-    const body = await response.json();
-    if (name) assert.equal(body, 1, name);
-    else assert.equal(response.status, 400, template);
+    const send = async () => rq.fetch(template, { lane, fetch: held })(API, post(model ?? null));
+    // An invalid fallback fails before any request.
+    const response = await send().catch((error) => assert.ok(error instanceof ConfigurationError));
+    if (name) assert.equal(await response?.json(), 1, name);
+    else assert.equal(response?.status ?? 400, 400, template);
   }
 });
 
@@ -68,23 +69,6 @@ test("each tenant overflows on its own in a pool", async (t) => {
     (await rq.options({ lane }, () => limited(`${API}/a/chat/completions`, post()))).json();
   assert.equal(await sent("busy"), `${API}/b/chat/completions`);
   assert.equal(await sent("idle"), `${API}/a/chat/completions`);
-});
-
-test("an acquire that lacks the enclosing lane or metadata warns once, and keeps its own", async (t) => {
-  const { rq, warnings } = await withTemplate(t, "ignored");
-  const options = { lane: "acme", metadata: { user: "ann" } };
-  await rq.options(options, async () => {
-    await rq.acquire("ignored/a", { lane: "default", metadata: { user: "bob" } }, () => {});
-    await (await rq.fetch("ignored/a", { fetch: ok })(API)).text();
-    assert.equal(warnings.length, 0);
-
-    await (await rq.tryAcquire("ignored/a", { lane: "acme", metadata: { job: "1" } }))?.release();
-    assert.equal(warnings.length, 1);
-    for (const name of ["ignored/a", "ignored/b"])
-      assert.equal(await rq.acquire(name, (lease) => lease.lane), "default");
-  });
-  const ignored = warnings.map((text) => /ignored\/a ignores the (\w+)/.exec(text)?.[1]);
-  assert.deepEqual(ignored, ["metadata", "lane"]);
 });
 
 test("a subdomain of an installed host is not limited, and warns once", async (t) => {

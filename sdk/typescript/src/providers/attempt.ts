@@ -4,6 +4,7 @@ import type { Billed, Feedback, Load, Resource } from "../types.js";
 import { usageIn } from "./bedrock.js";
 import { Bill, fitsRelease, hasInput, type Items, NOTHING_BILLED, omitsInput, omitsTokens } from "./bill.js";
 import type { Tokens } from "./caps.js";
+import { dimensionsOf } from "./dimensions.js";
 import { type Estimates, needsUsage } from "./estimates.js";
 import { longTokenQuota } from "./maximum.js";
 import { ESTIMATE } from "./profile.js";
@@ -34,6 +35,8 @@ export interface Plan {
   isReserved?: boolean;
   /** True if the lease has a spend, or the application prices the request. */
   isPriced?: boolean;
+  /** True if the application prices the request, which needs the usage whatever the load is. */
+  hasCost?: boolean;
   /** The lane, if the request is priced or the lease has budgets. */
   billedLane?: string | undefined;
 }
@@ -82,7 +85,7 @@ export class Attempt {
 
   /** Reads the head of the response. */
   receive(status: number, headers: Headers, clockMs = Date.now()): void {
-    const { resource, endpoint, prompt, estimates, isEstimate } = this.plan;
+    const { resource, endpoint, prompt, estimates, isEstimate, hasCost } = this.plan;
     const identified = estimates.identify(endpoint, headers);
     this.#response = {
       status,
@@ -100,7 +103,7 @@ export class Attempt {
       const framing = framingOf(type);
       const isReadable = prompt !== undefined || framing !== "body" || type.includes("json");
       this.#openBill(headers);
-      if (this.#countsTokens && isReadable) {
+      if ((this.#countsTokens || (hasCost && endpoint.mayHaveUsage)) && isReadable) {
         this.meter = new Meter(endpoint, status, framing, this.bill);
         Object.assign(this.meter.reported, usageIn(headers));
       }
@@ -184,11 +187,15 @@ export class Attempt {
 
   /** Returns the most likely usage where a bill or a report needs it, by "Unknown usage" in `providers.md`. */
   #guess(view: Resource | undefined): Tokens | undefined {
-    const { meter } = this;
-    const { endpoint, prompt, estimates, isEstimate, billedLane } = this.plan;
+    const { prompt, isEstimate, billedLane } = this.plan;
     if (!prompt || !isEstimate || this.#isUsageKnown) return undefined;
     if (billedLane === undefined && !view?.usage_days) return undefined;
-    if (prompt.background && prompt.maximum) return undefined;
+    return prompt.background && prompt.maximum ? undefined : this.#likelyUsage(prompt);
+  }
+
+  #likelyUsage(prompt: Prompt): Tokens {
+    const { meter } = this;
+    const { endpoint, estimates, billedLane } = this.plan;
     const input = meter?.reported.input ?? estimates.guessInput(endpoint, prompt, billedLane);
     if (endpoint.kind !== "generate") return { input, output: 0 };
     if (meter && (meter.hasCounts || meter.error || (meter.finished && meter.text))) {
@@ -226,7 +233,7 @@ export class Attempt {
     if (!bill || (this.#billsTokens && plan.endpoint.isFree)) return { billed: NOTHING_BILLED };
     if (!this.#isItemized(bill)) return { estimated };
 
-    const { units, guessed } = this.itemize(bill);
+    const { units, guessed } = this.#itemize(bill);
     const billed = { ...NOTHING_BILLED, ...bill.qualified(units) };
     if (!fitsRelease(billed)) return { estimated: true };
     // Without a response, even the fee is in doubt.
@@ -247,17 +254,27 @@ export class Attempt {
     return counts.input !== undefined && !(isGiven && this.keepsLoad);
   }
 
+  /** Returns the units that the application prices. `used` is the amount that the server would price without a bill. */
+  itemsForCost(bill: Bill, used: Load): Items {
+    const { load, prompt, work } = this.plan;
+    const hasUnits = (prompt ?? work?.unit) !== undefined || Object.values(bill.counts).some(Boolean);
+    // A load of another kind has none of these units, which would make the request free.
+    const isComplete = this.#isItemized(bill) || (hasUnits && !hasInput(load));
+    return isComplete ? this.#itemize(bill) : { units: dimensionsOf(used), guessed: {} };
+  }
+
   /** Returns the complete bill, with a guess for the tokens that the response has not reported. */
-  itemize(bill: Bill): Items {
+  #itemize(bill: Bill): Items {
     const { load, prompt, work } = this.plan;
     const { input, output = 0 } = bill.counts;
     const text = this.meter?.text ?? 0;
     if (this.#runsInBackground) {
       const given = typeof load === "number" ? {} : load;
       const most = Math.max(prompt?.maximum ?? 0, text, given.output ?? 0);
-      return bill.itemize(load, work, { input: input === undefined ? (given.input ?? 0) : 0, output: most });
+      const guessed = input === undefined ? (given.input ?? prompt?.measured ?? 0) : 0;
+      return bill.itemize(load, work, { input: guessed, output: most });
     }
-    const guess = input === undefined ? this.#guess(undefined) : undefined;
+    const guess = input === undefined && !this.meter?.hasFinalUsage && prompt && this.#likelyUsage(prompt);
     const tokens = guess ? { ...guess, output: Math.max(guess.output - output, 0) } : { output: text };
     return bill.itemize(load, work, tokens);
   }

@@ -68,6 +68,10 @@ export class Bill {
     return this.#counters.qualifiers[0];
   }
 
+  get region(): string | undefined {
+    return this.#counters.qualifiers[1];
+  }
+
   /** `isBody` is true for a body that is no stream. */
   read(event: unknown, isBody: boolean): void {
     this.model ??= strings(event, ...MODEL_PATHS)[0];

@@ -1,0 +1,88 @@
+/** A request that passes several layers, the proxy or an acquire is billed once. */
+
+import assert from "node:assert/strict";
+import { type TestContext, test } from "node:test";
+import { BINARY, start, startNode, until, usedWhenIdle } from "./harness.js";
+import { CHAT, ONE_CALL, openShop, outcome, post } from "./shop.js";
+
+const node = await startNode();
+const lane = "acme";
+const load = { input: 100, output: 0 };
+
+/** Adds the resource `inner`, which has the same prices and budget, and also the budget `NAME:all`. */
+async function withInner(t: TestContext) {
+  const shop = await openShop(t, node.url);
+  const { rq, name, definition } = shop;
+  const inner = `${name}/inner`;
+  await rq.resources.put(inner, { ...definition, budgets: [`${name}:{lane}`, `${name}:all`] });
+  const spendByResource = async () => {
+    await usedWhenIdle(rq, inner);
+    return Object.fromEntries((await shop.rows()).map((row) => [`${row.resource} ${row.lane}`, row.spend]));
+  };
+  return { ...shop, inner, spendByResource };
+}
+
+test("only the outermost priced lease is billed, and an inner one has its tenant", async (t) => {
+  const { rq, name, inner, url, spent, spendByResource } = await withInner(t);
+  using _ = rq.install({ [url]: inner });
+  const send = () => outcome(rq.fetch(name, { lane })(url + CHAT, post()));
+  assert.equal(await send(), "200");
+  assert.deepEqual(await spendByResource(), { [`${name} acme`]: ONE_CALL, [`${inner} acme`]: 0 });
+  assert.deepEqual([await spent(), await spent("all")], [ONE_CALL, ONE_CALL]);
+
+  await rq.resources.patch(name, { budgets: [], prices: { input: null, cache_read: null, output: null } });
+  assert.equal(await send(), "200");
+  assert.deepEqual(await spendByResource(), { [`${name} acme`]: ONE_CALL, [`${inner} acme`]: ONE_CALL });
+});
+
+test("the proxy learns the tenant, and the request is billed once", async (t) => {
+  const { rq, name, inner, url, provider, spent, spendByResource } = await withInner(t);
+  const flags = ["--listen", "127.0.0.1:0", "--upstream", url, "--resource", inner, "--url", node.url];
+  const { output } = start(BINARY, ["proxy", ...flags]);
+  const proxy = await until(() =>
+    output()
+      .match(/http:\/\/127\.0\.0\.1:\d+(?=\D)/g)
+      ?.find((each) => ![url, node.url].includes(each)),
+  );
+  for (const _ of [1, 2]) assert.equal(await outcome(rq.fetch(name, { lane })(proxy + CHAT, post())), "200");
+  assert.deepEqual(await spendByResource(), { [`${name} acme`]: 2 * ONE_CALL, [`${inner} acme`]: 0 });
+  assert.deepEqual([await spent(), await spent("all")], [2 * ONE_CALL, 2 * ONE_CALL]);
+  assert.equal(provider.requests.length, 2);
+  assert.doesNotMatch(provider.requests.flatMap(({ headers }) => Object.keys(headers)).join(), /ratequeue/);
+});
+
+test("a request inside an acquire of its own priced resource fails", async (t) => {
+  const { rq, name, url, provider } = await openShop(t, node.url);
+  const limited = rq.fetch(name, { lane });
+  const send = () => outcome(limited(url + CHAT, post()));
+  const TWICE = /^400 .*billed twice/;
+  assert.match(await rq.acquire(name, { load, lane }, send), TWICE);
+  for (const acquire of [() => rq.acquire(name, { load, lane }), () => rq.tryAcquire(name, { load, lane })]) {
+    await using _ = await acquire();
+    assert.match(await send(), TWICE);
+  }
+  assert.equal(provider.requests.length, 0);
+  assert.equal(await send(), "200");
+});
+
+test("a request beside such an acquire, after it, or inside another one is served", async (t) => {
+  const { rq, name, inner, url } = await withInner(t);
+  const limited = rq.fetch(name, { lane });
+  const send = () => outcome(limited(url + CHAT, post()));
+  let [isHeld, isOver] = [false, false];
+  const holding = (async () => {
+    await using lease = await rq.acquire(name, { load, lane });
+    isHeld = true;
+    await until(() => isOver);
+    await lease.release();
+    return send();
+  })();
+  await until(() => isHeld);
+  assert.equal(await send(), "200");
+  isOver = true;
+  assert.equal(await holding, "200");
+  assert.equal(await rq.acquire(inner, { load, lane }, send), "200");
+
+  await rq.resources.patch(name, { budgets: [], prices: { input: null, cache_read: null, output: null } });
+  assert.equal(await rq.acquire(name, { load, lane }, send), "200");
+});
