@@ -28,7 +28,8 @@ const IS_TEMPLATE: &str = " A template has that name: use /v1/templates or the `
     commands for it, or name one of its instances.";
 
 /// The parts of a release that a client may drop in order to end its lease.
-const REPORT_PARTS: [&str; 2] = ["billed", "observed"];
+const REPORT_PARTS: [&str; 6] =
+    ["billed", "observed", "estimated_part", "spend", "estimated_spend", "paid"];
 
 /// The retry delay that a busy node suggests.
 const BUSY_RETRY_MS: u64 = 1_000;

@@ -1,6 +1,6 @@
 //! Budgets, prices, daily usage and early rejection through the Rust client.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use ratequeue_api::client::{Client, LeaseRequest, Outcome, Report};
@@ -97,6 +97,80 @@ async fn invalid_billed_usage_does_not_prevent_the_release() {
     let released = held.release_with(&Report::default().billed([("Not a name", 1)])).await;
     // The release falls back to the price of the load.
     assert_eq!(released.unwrap().spend, Some(7_500));
+}
+
+/// Builds a request of `acme` that earmarks more than the tenant's whole budget.
+fn earmarking(client: &Client) -> LeaseRequest<'_> {
+    request(client, "acme").earmark([("output", 4_096)])
+}
+
+#[tokio::test]
+async fn an_acquire_outwaits_the_earmarks_of_other_leases() {
+    let (_node, client) = start(10).await;
+    let first = earmarking(&client).hold().await.unwrap();
+    let release = async {
+        tokio::time::sleep(Duration::from_millis(400)).await;
+        first.release_with(&Report::default().billed([("input", 10)])).await.unwrap();
+    };
+    let (second, ()) = tokio::join!(earmarking(&client).hold(), release);
+    assert!(second.unwrap().detail().waited_ms >= Some(200));
+}
+
+#[tokio::test]
+async fn earmarks_end_an_acquire_at_its_timeout_or_at_once() {
+    let (_node, client) = start(10).await;
+    let _first = earmarking(&client).hold().await.unwrap();
+    let (short, began) = (Duration::from_millis(300), Instant::now());
+    for (request, code) in [
+        (earmarking(&client).wait(short), ErrorCode::WaitTimeout),
+        (earmarking(&client).wait(Duration::ZERO), ErrorCode::LimitExceeded),
+        (earmarking(&client).key("job"), ErrorCode::LimitExceeded),
+    ] {
+        let error = request.hold().await.unwrap_err();
+        assert_eq!((error.code(), error.budget()), (Some(code), Some("tenant:acme")));
+    }
+    assert!((short..WAIT / 4).contains(&began.elapsed()));
+    // An earmark stops no request that has none.
+    request(&client, "acme").hold().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_release_states_the_guessed_part_or_the_spend() {
+    let (_node, client) = start(1).await;
+    // 200 * 2.50 + 100 * 10 = 1,500.
+    let bill = Report::default().billed([("input", 200), ("output", 100)]);
+    for (report, spend, estimated) in [
+        (bill.clone().estimated_part([("output", 40)]), 1_500, 400),
+        (bill.clone().spend(70), 70, 0),
+        (bill.clone().paid(["tenant:acme"]), 0, 0),
+        // The server rejects these fields, which the client then drops.
+        (bill.clone().estimated_part([("output", 101)]), 1_500, 1_500),
+        (bill.clone().spend(u64::MAX), 1_500, 1_500),
+        (bill.clone().paid(["not a name"]), 1_500, 0),
+    ] {
+        let held = request(&client, "acme").hold().await.unwrap();
+        let released = held.release_with(&report).await.unwrap();
+        assert_eq!(
+            (released.spend, released.estimated_spend),
+            (Some(spend), estimated),
+            "{report:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_acquire_states_its_tenant_its_prices_and_its_payer() {
+    let (_node, client) = start(10).await;
+    let anonymous = client.request("llm").load(Load::Map([].into()));
+    for rejected in [anonymous.clone(), request(&client, "acme").priced_by(["seconds", "one"])] {
+        assert_eq!(rejected.hold().await.unwrap_err().code(), Some(ErrorCode::BadRequest));
+    }
+    let held = anonymous.lane("default").priced_by(["input"]).hold().await.unwrap();
+    assert!(held.detail().budgets.contains_key("tenant:default"));
+
+    let held = request(&client, "acme").paid(["tenant:acme"]).hold().await.unwrap();
+    assert_eq!(held.detail().spend, Some(0));
+    assert!(!held.detail().budgets.contains_key("tenant:acme"));
 }
 
 #[tokio::test]

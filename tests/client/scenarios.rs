@@ -146,7 +146,7 @@ fn matches_step(step: &Value, node: &str, request: &Request) -> bool {
 /// Builds the acquire request for a scenario's `call`.
 fn request_of(call: &Value) -> AcquireRequest {
     let mut request = json!({"wait_ms": call["timeout_ms"].as_u64().unwrap_or(LONG_TIMEOUT_MS)});
-    for name in ["load", "priority", "ttl_ms", "metadata"] {
+    for name in ["load", "priority", "lane", "ttl_ms", "metadata"] {
         if let Some(value) = call.get(name) {
             request[name] = value.clone();
         }
@@ -167,6 +167,7 @@ fn outcome_of(error: &ClientError, call: &Value) -> Value {
         (ErrorCode::LeaseExpired, "lease-lost"),
         (ErrorCode::Unauthenticated, "auth"),
         (ErrorCode::ResourceNotFound, "configuration"),
+        (ErrorCode::BadRequest, "configuration"),
     ];
 
     if let ClientError::Problem(problem) = error {

@@ -22,7 +22,7 @@ use super::retry::{self, LAST_TRY_MIN, Pause, Retries};
 use super::target::Target;
 use super::timer::Timer;
 use super::waiters::{Queue, Turn, Waiter};
-use super::{Client, ClientError, millis};
+use super::{Client, ClientError, earmarks, millis};
 use crate::error::{ErrorCode, Problem};
 use crate::lease::{Lease, LeaseState};
 use crate::quota::{self, LimitStatus};
@@ -163,19 +163,55 @@ impl Acquisition {
         }
     }
 
-    /// Acquires, and starts over with a new key if the lease has ended because the client was late.
+    /// Acquires, and starts over with a new key if the lease has ended because the client was late,
+    /// or if only earmarks block a budget.
     async fn grant(&mut self, mut on_wait: impl FnMut(&Lease)) -> Result<Granted, ClientError> {
-        let mut restarts = 0;
+        let (mut restarts, mut outwaited) = (0, Duration::ZERO);
         loop {
-            match self.await_grant(&mut on_wait).await {
-                Err(error) if restarts < RESTARTS_MAX && self.may_restart(&error) => restarts += 1,
-                result => return result,
-            }
+            // A `wait_ms` of 0 would make this an acquire that does not wait.
+            let wait_ms_min = match self.await_grant(&mut on_wait).await {
+                Ok(mut granted) => {
+                    if let Some(waited_ms) = &mut granted.lease.waited_ms {
+                        *waited_ms = waited_ms.saturating_add(millis(outwaited));
+                    }
+                    return Ok(granted);
+                }
+                Err(ClientError::Problem(problem)) if self.may_outwait(&problem) => {
+                    self.outwait(&problem).await?;
+                    outwaited = self.timer.patience.began.elapsed();
+                    1
+                }
+                Err(error) if restarts < RESTARTS_MAX && self.may_restart(&error) => {
+                    restarts += 1;
+                    0
+                }
+                Err(error) => return Err(error),
+            };
+            let left = self.timer.patience.wait_left(Instant::now());
             self.target.key = Client::new_key();
-            self.target.request.wait_ms = millis(self.timer.patience.wait_left(Instant::now()));
+            self.target.request.wait_ms = millis(left).max(wait_ms_min);
             (self.timer.window, self.timer.patience.is_queued) = (None, false);
             self.retries = Retries::new(Instant::now());
         }
+    }
+
+    /// A retry needs a new key, so it cannot keep the promise of a key that the caller has chosen.
+    fn may_outwait(&self, problem: &Problem) -> bool {
+        problem.is_earmarked()
+            && !self.timer.patience.wait.is_zero()
+            && !self.target.unused.is_shared
+    }
+
+    /// Pauses after a rejection by earmarks, or fails if the wait is over.
+    async fn outwait(&mut self, rejection: &Problem) -> Result<(), ClientError> {
+        self.pending = Pending::Nothing;
+        let waited = self.timer.patience.began.elapsed();
+        let left = self.timer.patience.wait_unqueued().saturating_sub(waited);
+        if left.is_zero() {
+            return Err(ClientError::Problem(Box::new(earmarks::timed_out(rejection))));
+        }
+        sleep(earmarks::pause(rejection, waited).min(left)).await;
+        Ok(())
     }
 
     fn may_restart(&self, error: &ClientError) -> bool {

@@ -65,8 +65,10 @@ struct Awaited(Option<Ending>);
 impl Ending {
     pub fn new(client: &Client, lease: &Lease, mut report: Report, timeout: Duration) -> Self {
         let is_billed = lease.spend.is_some() || !lease.budgets.is_empty();
-        // Only prices need this field.
-        report.billed.take_if(|_| lease.spend.is_none());
+        if lease.spend.is_none() && report.spend.is_none() {
+            // Only a spend needs the bill.
+            report.drop_billed();
+        }
         Self {
             client: client.clone(),
             id: lease.id.clone(),

@@ -93,8 +93,8 @@ impl ClientError {
         }
     }
 
-    /// Returns the name of the budget that rejected an acquire, if any. Requests never wait for a
-    /// budget, so a longer wait does not help.
+    /// Returns the name of the budget that rejected an acquire, if any. A longer wait helps only after
+    /// `wait-timeout`, which means that other leases have earmarked the rest of the budget.
     #[must_use]
     pub fn budget(&self) -> Option<&str> {
         if let Self::Problem(problem) = self { problem.budget.as_deref() } else { None }

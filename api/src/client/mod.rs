@@ -40,6 +40,7 @@ mod batch;
 mod cleanup;
 mod cluster;
 mod credentials;
+mod earmarks;
 mod edit;
 mod ending;
 mod error;

@@ -40,8 +40,7 @@ impl Patience {
 
     /// Returns the time at which the acquire is rejected, unless it has met an outage by then.
     pub fn end(&self, is_overloaded: bool) -> Instant {
-        let wait =
-            if self.wait == NO_TIMEOUT && !self.is_queued { DEFAULT_WAIT } else { self.wait };
+        let wait = if self.is_queued { self.wait } else { self.wait_unqueued() };
         let allowance = self.stalled.min(ALLOWANCE_MAX);
         self.began
             + match (wait.is_zero() && !self.is_queued, is_overloaded) {
@@ -51,6 +50,11 @@ impl Patience {
                 (false, false) if self.is_queued => wait + GRACE + allowance,
                 (false, false) => (wait + GRACE).max(self.window()) + allowance,
             }
+    }
+
+    /// Returns the longest wait outside the queue.
+    pub fn wait_unqueued(&self) -> Duration {
+        if self.wait == NO_TIMEOUT { DEFAULT_WAIT } else { self.wait }
     }
 
     /// Returns the rest of the wait.

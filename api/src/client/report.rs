@@ -33,6 +33,16 @@ pub struct Report {
     /// True if the usage is a guess, whose spend counts as `estimated_spend`. It is sent only with a
     /// release.
     pub estimated: Option<bool>,
+    /// The units of `billed` that are a guess. The rest is measured.
+    pub estimated_part: Option<BTreeMap<String, u64>>,
+    /// The lease's spend in millionths, in place of the price of its usage. It is sent only with a
+    /// release.
+    pub spend: Option<u64>,
+    /// The part of `spend` that is a guess. Defaults to all of it if any usage is a guess.
+    pub estimated_spend: Option<u64>,
+    /// Set if another lease has paid for the request: the budgets that it has charged. It is sent only
+    /// with a release.
+    pub paid: Option<Vec<String>>,
     /// True if the work never started. `used` is then not sent.
     pub(super) unused: bool,
     /// With `unused`: this client may have extended the lease.
@@ -65,10 +75,10 @@ impl Serialize for Report {
             billed: self.billed.clone(),
             counted: self.counted.clone(),
             counted_window_ms: self.counted_window_ms,
-            estimated_part: None,
-            spend: None,
-            estimated_spend: None,
-            paid: None,
+            estimated_part: self.estimated_part.clone(),
+            spend: self.spend,
+            estimated_spend: self.estimated_spend,
+            paid: self.paid.clone(),
             outcome: self.outcome,
             retry_after_ms: self.retry_after_ms,
             observed: self.observed.iter().map(observe).collect(),
@@ -97,6 +107,31 @@ impl Report {
         Self { retry_after_ms, observed: BTreeMap::new(), details: BTreeMap::new(), ..self.clone() }
     }
 
+    /// Removes `billed`. If a part of it was a guess, the usage that remains is one too.
+    pub(super) fn drop_billed(&mut self) {
+        self.billed = None;
+        if self.estimated_part.take().is_some() {
+            self.estimated = Some(true);
+        }
+    }
+
+    /// Removes a field of the bill that the server has rejected. Returns false if there is none.
+    fn drop_from_bill(&mut self, field: &str) -> bool {
+        let is_guess = match field {
+            "billed" if self.billed.is_some() => {
+                self.drop_billed();
+                return true;
+            }
+            "paid" => return self.paid.take().is_some(),
+            "estimated_part" => self.estimated_part.take().is_some(),
+            "estimated_spend" => self.estimated_spend.take().is_some(),
+            "spend" => self.spend.take().inspect(|_| self.estimated_spend = None).is_some(),
+            _ => false,
+        };
+        self.estimated = is_guess.then_some(true).or(self.estimated);
+        is_guess
+    }
+
     /// Sets the total usage.
     #[must_use]
     pub fn used(self, used: Load) -> Self {
@@ -105,12 +140,30 @@ impl Report {
 
     /// Sets the billed usage, such as `[("input", 200), ("cache_read", 800), ("output", 100)]`.
     #[must_use]
-    pub fn billed(self, units: impl IntoIterator<Item = (impl Into<String>, u64)>) -> Self {
-        let units = units.into_iter().map(|(dimension, n)| (dimension.into(), n));
-        Self { billed: Some(units.collect()), ..self }
+    pub fn billed(self, billed: impl IntoIterator<Item = (impl Into<String>, u64)>) -> Self {
+        Self { billed: Some(units(billed)), ..self }
     }
 
-    /// Marks the usage as a guess.
+    /// Marks a part of the billed usage as a guess.
+    #[must_use]
+    pub fn estimated_part(self, part: impl IntoIterator<Item = (impl Into<String>, u64)>) -> Self {
+        Self { estimated_part: Some(units(part)), ..self }
+    }
+
+    /// Sets the spend in millionths, in place of the price of the usage.
+    #[must_use]
+    pub fn spend(self, millionths: u64) -> Self {
+        Self { spend: Some(millionths), ..self }
+    }
+
+    /// Declares that another lease has paid for the request, and has charged these budgets. This lease
+    /// is refunded to them, and has a spend of 0.
+    #[must_use]
+    pub fn paid(self, budgets: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { paid: Some(names(budgets)), ..self }
+    }
+
+    /// Marks the whole usage as a guess.
     #[must_use]
     pub fn estimated(self) -> Self {
         Self { estimated: Some(true), ..self }
@@ -159,6 +212,16 @@ impl Report {
     }
 }
 
+pub(super) fn units(
+    units: impl IntoIterator<Item = (impl Into<String>, u64)>,
+) -> BTreeMap<String, u64> {
+    units.into_iter().map(|(dimension, n)| (dimension.into(), n)).collect()
+}
+
+pub(super) fn names(names: impl IntoIterator<Item = impl Into<String>>) -> Vec<String> {
+    names.into_iter().map(Into::into).collect()
+}
+
 impl Client {
     /// Reports usage or feedback for a held lease without changing its deadline. Usage above the
     /// charge is debited at once. An empty report extends the lease by the resource's default TTL.
@@ -168,6 +231,10 @@ impl Client {
             counted: None,
             counted_window_ms: None,
             estimated: None,
+            estimated_part: None,
+            spend: None,
+            estimated_spend: None,
+            paid: None,
             ..report.clone()
         };
         self.extend_within(self.timeout, lease, &report).await.map(|(lease, _)| lease)
@@ -175,8 +242,9 @@ impl Client {
 
     /// Releases a lease with usage and feedback.
     ///
-    /// If the server rejects `billed` or the observations, the client logs a warning and releases
-    /// the lease without them. If it rejects the rest of the feedback too, it gets the usage alone.
+    /// If the server rejects a field of the bill or the observations, the client logs a warning and
+    /// releases the lease without them. If it rejects the rest of the feedback too, it gets the usage
+    /// alone.
     pub async fn release_with(
         &self,
         lease: &str,
@@ -210,8 +278,9 @@ impl Client {
                 Report { observed: BTreeMap::new(), details: BTreeMap::new(), ..report.clone() };
             let usage = Report { outcome: None, retry_after_ms: None, ..unobserved.clone() };
             let field = problem.field.as_deref();
-            if field == Some("billed") && report.billed.take().is_some() {
-                self.warnings.emit(&format!("billed usage was dropped: {problem}"));
+            if let Some(field) = field.filter(|field| report.drop_from_bill(field)) {
+                let part = if field == "billed" { "billed usage" } else { field };
+                self.warnings.emit(&format!("{part} was dropped: {problem}"));
             } else if report == usage {
                 return Err(ClientError::Problem(problem));
             } else {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::acquire::Acquisition;
 use super::held::Held;
+use super::report::{names, units};
 use super::target::Target;
 use super::{Client, ClientError, millis};
 use crate::acquire::AcquireRequest;
@@ -69,6 +70,28 @@ impl LeaseRequest<'_> {
     /// Adds a string that is returned with the lease.
     pub fn metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.options.metadata.insert(key.into(), value.into());
+        self
+    }
+
+    /// Sets the most that the request can use, such as `[("output", 4096)]`, which its budgets hold
+    /// back from other requests with an earmark. While only their earmarks block a budget, the client
+    /// acquires again until its wait is over, unless the caller has chosen the [key](Self::key).
+    pub fn earmark(mut self, most: impl IntoIterator<Item = (impl Into<String>, u64)>) -> Self {
+        self.options.earmark = Some(units(most));
+        self
+    }
+
+    /// Names the prices that can cover work which the load does not show. A resource with a budget of
+    /// money rejects the request unless it has one of them.
+    pub fn priced_by(mut self, prices: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.options.priced_by = Some(names(prices));
+        self
+    }
+
+    /// Declares that another lease pays for the request, and has charged these budgets. This lease
+    /// skips them, and has a spend of 0.
+    pub fn paid(mut self, budgets: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.options.paid = Some(names(budgets));
         self
     }
 
