@@ -1,6 +1,8 @@
 //! Bounds and defaults of the HTTP API, apart from those that the limiter defines.
 
-pub use ratequeue_limiter::caps::{METADATA_BYTES_MAX, METADATA_PAIRS_MAX, OPEN_QUOTA};
+pub use ratequeue_limiter::caps::{
+    DIMENSIONS_PER_LOAD_MAX, METADATA_BYTES_MAX, METADATA_PAIRS_MAX, OPEN_QUOTA,
+};
 
 /// Maximum size of a request body.
 pub const BODY_BYTES_MAX: usize = 64 * 1024;

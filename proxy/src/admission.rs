@@ -16,10 +16,10 @@ use crate::args::OnUnavailable;
 use crate::cold_start::Creator;
 use crate::local::{self, Decision, Grant};
 use crate::options::Options;
-use crate::provider::maximum;
 use crate::provider::request::{Request, Tokens};
+use crate::provider::{maximum, work};
 use crate::rejection::Rejection;
-use crate::resources::{MODEL, Resource};
+use crate::resources::Resource;
 use crate::state::Proxy;
 
 /// Time for which all attempts of an acquire must fail before the cluster counts as unavailable,
@@ -55,7 +55,8 @@ pub async fn admit(
     request: &Request,
     options: &Options,
 ) -> Result<Option<(Permit, Loads)>, Rejection> {
-    let may_skip = request.is_limited_separately && proxy.args.resource.contains(MODEL);
+    let may_skip =
+        request.is_limited_separately && request.model.is_some() && proxy.args.resource.has_model();
     let _creator = if may_skip { warm_up(proxy, resource).await } else { None };
     if !(may_skip && resource.definition().has_only_provider_quotas()) {
         return admit_maximum(proxy, resource, request, options).await.map(Some);
@@ -93,7 +94,8 @@ async fn admit_maximum(
 }
 
 /// Admits a request with its estimate. An estimate that the resource can never grant is lowered, so
-/// that the provider decides whether the request is too large.
+/// that the provider decides whether the request is too large. So is one that exceeds a budget only
+/// by a precaution.
 async fn admit_estimate(
     proxy: &Proxy,
     resource: &Resource,
@@ -108,16 +110,22 @@ async fn admit_estimate(
             Ok(permit) => return Ok((permit, loads)),
             Err(rejection) => rejection,
         };
-        if !rejection.is_too_large() || retries == CAPPED_RETRIES_MAX {
+        if retries == CAPPED_RETRIES_MAX {
             return Err(rejection);
         }
-        // The instance of a template does not exist before its first grant.
-        if !resource.reread(&proxy.client).await
-            && let Some(excess) = rejection.excess
-        {
-            resource.estimates.lock().note_rejection(excess, estimate, Instant::now());
-        }
-        let capped = resource.estimate(request);
+        let capped = if rejection.exceeds_budget() {
+            resource.estimate_without_precaution(request)
+        } else if rejection.is_too_large() {
+            // The instance of a template does not exist before its first grant.
+            if !resource.reread(&proxy.client).await
+                && let Some(excess) = rejection.excess
+            {
+                resource.estimates.lock().note_rejection(excess, estimate, Instant::now());
+            }
+            resource.estimate(request)
+        } else {
+            return Err(rejection);
+        };
         if capped.input >= estimate.input && capped.output >= estimate.output {
             return Err(rejection);
         }
@@ -130,7 +138,7 @@ async fn admit_load(
     resource: &Resource,
     request: &Request,
     Loads { estimate, reserved }: Loads,
-    Options { place, metadata }: &Options,
+    options: &Options,
     began: Instant,
 ) -> Result<Permit, Rejection> {
     let choice = proxy.args.on_unavailable;
@@ -144,15 +152,16 @@ async fn admit_load(
             until
         } else {
             let wait = proxy.args.wait.saturating_sub(began.elapsed());
-            let mut body = AcquireRequest::default();
-            body.load = request.load(reserved.unwrap_or(estimate));
-            (body.wait_ms, body.priority) = (millis(wait), place.priority.into());
-            body.metadata.clone_from(metadata);
-            body.lane.clone_from(&place.lane);
+            let body = acquire_body(resource, request, reserved.unwrap_or(estimate), options, wait);
             let Some(result) = acquire(proxy, resource, body).await else { continue };
             match result {
                 Err(error) if error.is_unavailable() && choice != OnUnavailable::Deny => {
                     mark_down(proxy, resource, &error)
+                }
+                Err(mut error) if error.needs_price() && work::priced_by(request) == Some(&[]) => {
+                    error.message +=
+                        " A background response needs a maximum: set max_output_tokens.";
+                    return Err(error);
                 }
                 result => return result.map(|held| Permit::Lease(held.into())),
             }
@@ -166,6 +175,25 @@ async fn admit_load(
             return Ok(Permit::Degraded(Some(grant)));
         }
     }
+}
+
+fn acquire_body(
+    resource: &Resource,
+    request: &Request,
+    load: Tokens,
+    Options { place, metadata, paid }: &Options,
+    wait: Duration,
+) -> AcquireRequest {
+    let mut body = AcquireRequest::default();
+    body.load = request.load(load);
+    (body.wait_ms, body.priority) = (millis(wait), place.priority.into());
+    body.metadata.clone_from(metadata);
+    body.lane.clone_from(&place.lane);
+    body.earmark =
+        work::earmark(request, load, &resource.estimates.lock(), place.lane_or_default());
+    body.priced_by = work::priced_by(request).map(<[String]>::to_vec);
+    body.paid.clone_from(paid);
+    body
 }
 
 /// Waits for a definition that has never been read, unless no node could return it.

@@ -9,7 +9,7 @@ use ratequeue_input::duration::{InvalidDuration, parse_ms};
 
 use crate::origin;
 use crate::provider::Provider;
-use crate::resources::fill;
+use crate::template::Template;
 
 const DURATION_MS_MAX: u64 = 31 * 24 * 3_600_000;
 
@@ -20,9 +20,10 @@ pub struct Args {
     /// Base URL to forward to, such as `https://api.openai.com`
     #[arg(long, value_name = "URL", env = "RATEQUEUE_PROXY_UPSTREAM", hide_env_values = true)]
     pub(crate) upstream: String,
-    /// Resource to acquire for each request; `{model}` and `{lane}` are filled from the request
+    /// Resource to acquire for each request; `{model}` and `{lane}` are filled from the request, and
+    /// may have a fallback, as in `{lane=default}`
     #[arg(long, value_name = "NAME", env = "RATEQUEUE_PROXY_RESOURCE", value_parser = template)]
-    pub(crate) resource: String,
+    pub(crate) resource: Template,
     /// Address to listen on; any but a loopback address needs --insecure
     #[arg(long, value_name = "HOST:PORT", env = "RATEQUEUE_PROXY_LISTEN")]
     #[arg(default_value = "127.0.0.1:8787")]
@@ -48,12 +49,12 @@ pub struct Args {
     /// Lane of requests without a RateQueue-Lane header
     #[arg(long, value_name = "NAME", value_parser = lane)]
     pub(crate) lane: Option<String>,
-    /// Remove the RateQueue-Lane, RateQueue-Priority and RateQueue-Metadata headers without obeying
-    /// them
+    /// Remove the RateQueue-Lane, RateQueue-Priority, RateQueue-Metadata and RateQueue-Paid headers
+    /// without obeying them
     #[arg(long)]
     pub(crate) ignore_headers: bool,
-    /// Ask OpenAI-style chat streams for their usage, and hide that chunk from a client that did not
-    /// ask for it
+    /// Ask OpenAI-style chat streams for their usage also on a resource without prices or budgets,
+    /// and if the request declines it
     #[arg(long)]
     pub(crate) stream_usage: bool,
     /// Maximum time in the queue; the resource's own maximum also applies
@@ -89,9 +90,10 @@ pub(crate) enum OnUnavailable {
     Local(f64),
 }
 
-fn template(text: &str) -> Result<String, &'static str> {
-    name::is_resource(&fill(text, Some("lane"), "model")).then(|| text.to_owned()).ok_or(
-        "expected 1 to 256 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ], and optionally {model} and {lane}",
+fn template(text: &str) -> Result<Template, &'static str> {
+    Template::parse(text).ok_or(
+        "expected 1 to 256 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ], and optionally {model} and {lane}, \
+         which may have a fallback as in {lane=default}",
     )
 }
 

@@ -32,6 +32,8 @@ pub struct Unread {
 pub struct Received {
     /// The whole body, or the start of an upload.
     pub bytes: Bytes,
+    /// The size of the whole body, unless it is an upload without a `Content-Length`.
+    pub length: Option<usize>,
     rest: Option<Unread>,
 }
 
@@ -66,10 +68,10 @@ impl Unread {
             space.grow(limit.min(bytes.len() + data.len()), limit).await?;
             bytes.extend_from_slice(&data);
             if bytes.len() > limit {
-                return Ok(Received { bytes: exact(bytes), rest: Some(self) });
+                return Ok(Received { bytes: exact(bytes), length, rest: Some(self) });
             }
         }
-        Ok(Received { bytes: exact(bytes), rest: None })
+        Ok(Received { length: Some(bytes.len()), bytes: exact(bytes), rest: None })
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Rejection> {
@@ -106,7 +108,7 @@ impl Received {
 }
 
 impl From<Received> for reqwest::Body {
-    fn from(Received { bytes, rest }: Received) -> Self {
+    fn from(Received { bytes, rest, .. }: Received) -> Self {
         let Some(rest) = rest else { return bytes.into() };
         let rest = stream::try_unfold(rest, async |mut rest| {
             Ok::<_, Rejection>(rest.next().await?.map(|data| (data, rest)))

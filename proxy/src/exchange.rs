@@ -16,13 +16,14 @@ use crate::admission::Permit;
 use crate::args::OnUnavailable;
 use crate::departure::Departure;
 use crate::metrics::Counted;
-use crate::provider::attempt::{Attempt, End, Feedback, Inexact};
+use crate::outgoing::{Outgoing, Sent};
+use crate::provider::attempt::{Attempt, End};
+use crate::provider::feedback::Feedback;
+use crate::provider::stream_usage::Filter;
 use crate::provider::{Provider, header};
 use crate::rejection::Rejection;
 use crate::resources::Resource;
 use crate::state::Proxy;
-use crate::stream_usage::Filter;
-use crate::upstream::SendError;
 
 /// An error response is held back until it has been reported, so that the client's retry meets the
 /// pause. These bound the delay and the bytes read ahead.
@@ -33,9 +34,7 @@ type Next = Option<reqwest::Result<Frame<Bytes>>>;
 
 /// Releases its permit when the response ends, or when it is dropped.
 pub struct Exchange {
-    pub departure: Departure,
-    /// True if the proxy, and not its client, has asked for the usage of a stream.
-    pub hides_usage: bool,
+    departure: Departure,
     proxy: Arc<Proxy>,
     lease: Option<Box<Lease>>,
     in_flight: Option<Counted>,
@@ -55,7 +54,6 @@ impl Exchange {
     pub fn new(proxy: &Arc<Proxy>) -> Self {
         Self {
             departure: Departure::default(),
-            hides_usage: false,
             proxy: Arc::clone(proxy),
             lease: None,
             in_flight: None,
@@ -69,12 +67,13 @@ impl Exchange {
         resource: Arc<Resource>,
         permit: Permit,
         mut attempt: Attempt,
+        lane: &str,
     ) {
         if let Permit::Lease(held) = &permit {
             let lease = held.detail();
             attempt.is_priced = lease.spend.is_some();
-            attempt.billed_lane = (attempt.is_priced || !lease.budgets.is_empty())
-                .then(|| lease.lane.clone().unwrap_or_default());
+            attempt.billed_lane =
+                (attempt.is_priced || !lease.budgets.is_empty()).then(|| lane.to_owned());
         }
         let needs_limits = provider.uses_limits()
             || matches!(self.proxy.args.on_unavailable, OnUnavailable::Local(_));
@@ -86,10 +85,18 @@ impl Exchange {
         self.lease = Some(Box::new(Lease { resource, permit, attempt, previous }));
     }
 
-    pub async fn run(
-        mut self,
-        send: impl Future<Output = Result<Response<reqwest::Body>, SendError>>,
-    ) -> Result<Response<Relay>, Rejection> {
+    /// Returns true if the lease has a spend or budgets.
+    pub fn is_billed(&self) -> bool {
+        self.lease.as_ref().is_some_and(|lease| lease.attempt.billed_lane.is_some())
+    }
+
+    /// Returns the budgets that the lease has charged, if it has a spend.
+    pub fn paid(&self) -> Option<Vec<&String>> {
+        let Permit::Lease(held) = &self.lease.as_ref()?.permit else { return None };
+        held.detail().spend.map(|_| held.detail().budgets.keys().collect())
+    }
+
+    pub async fn run(mut self, outgoing: Outgoing) -> Result<Response<Relay>, Rejection> {
         let metrics = &self.proxy.metrics;
         let kind = self.lease.as_ref().map_or("none", |lease| match lease.permit {
             Permit::Lease(_) => "held",
@@ -98,13 +105,15 @@ impl Exchange {
         metrics.forwarded.with_label_values(&[kind]).inc();
         self.in_flight = Some(Counted::new(&metrics.in_flight));
 
-        let response = send.await.inspect_err(|error| self.end(error.end));
-        let (mut head, body) = response.map_err(|error| error.rejection)?.into_parts();
+        let sent = outgoing.send(&self.proxy.upstream, self.departure.clone()).await;
+        let sent = sent.inspect_err(|error| self.end(error.end));
+        let Sent { response, hides_usage } = sent.map_err(|error| error.rejection)?;
+        let (mut head, body) = response.into_parts();
         self.departure.leave();
         let status = head.status.as_u16();
         self.proxy.metrics.responses.with_label_values(&[head.status.as_str()]).inc();
         self.start(status, &head.headers);
-        let filter = (self.hides_usage && is_plain_stream(&head.headers)).then(|| {
+        let filter = (hides_usage && status < 300 && is_plain_stream(&head.headers)).then(|| {
             head.headers.remove(CONTENT_LENGTH);
             Filter::default()
         });
@@ -202,31 +211,19 @@ impl Drop for Exchange {
 
 /// Warns if a lease that was granted for `spend` may cost more than it is billed.
 fn warn_about_bill(resource: &Resource, feedback: &mut Feedback, spend: Option<u64>) {
-    if let Some(part) = feedback.bill.unpriced {
-        resource.warn_once(
-            "prices cannot express a part of a response, so its spend is an estimate",
-            &part,
-        );
+    if !feedback.is_inexact {
+        return;
     }
-    match feedback.inexact {
-        Some(Inexact::Estimated) => {
-            // This replaces the warning for a lease without a bill.
-            feedback.lacks_usage = false;
-            let problem = match spend {
-                Some(_) => "a response has no usage, so its spend is an estimate",
-                None => "a response has no usage, so its charge to budgets is an estimate",
-            };
-            resource.warn_once(
-                problem,
-                &r#"an OpenAI chat stream needs "stream_options": {"include_usage": true}, or --stream-usage"#,
-            );
-        }
-        Some(Inexact::NoTokens) if spend == Some(0) => resource.warn_once(
-            "a request without tokens is billed nothing",
-            &r#"if the provider charges for it, set the price "one""#,
-        ),
-        Some(Inexact::NoTokens) | None => {}
-    }
+    // This replaces the warning for a lease without a bill.
+    feedback.lacks_usage = false;
+    let problem = match spend {
+        Some(_) => "a response has no usage, so its spend is an estimate",
+        None => "a response has no usage, so its charge to budgets is an estimate",
+    };
+    resource.warn_once(
+        problem,
+        &r#"an OpenAI chat stream reports it only with "stream_options": {"include_usage": true}"#,
+    );
 }
 
 fn is_plain_stream(headers: &HeaderMap) -> bool {

@@ -1,35 +1,39 @@
 //! One request: read its body, acquire a lease, and forward it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use http_body_util::Either;
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 use ratequeue_api::name;
 use reqwest::Url;
 
-use crate::admission::admit;
+use crate::admission::{Loads, Permit, admit};
 use crate::args::Args;
 use crate::body::{Received, Unread};
 use crate::buffer::Space;
 use crate::exchange::{Exchange, Relay};
 use crate::metrics::Counted;
-use crate::options::Options;
+use crate::options::{self, Options};
+use crate::origin;
+use crate::outgoing::Outgoing;
 use crate::provider::attempt::Attempt;
 use crate::provider::request::{self, Endpoint, decoded_path};
-use crate::provider::{Provider, bedrock, header, is_read};
+use crate::provider::{Provider, bedrock, header, is_read, stream_usage};
 use crate::rejection::Rejection;
-use crate::resources::{MODEL, fill};
+use crate::resources::Resource;
 use crate::state::Proxy;
-use crate::{origin, stream_usage};
 
 /// Paths below this are served by the proxy itself.
 const OWN_PATHS: &str = "/_ratequeue/";
 /// The health check below [`OWN_PATHS`], which accepts any origin and host.
 const HEALTH_PATH: &str = "healthz";
+/// Tells a RateQueue client that it may send its own headers to this origin.
+const PROXY_HEADER: &str = "ratequeue-proxy";
 /// A compressed body is read up to this size, or to `--max-body` if that is more.
 const DECODED_BYTES_MAX: usize = 64 << 20;
 /// Larger bodies are parsed on a blocking thread, so that they delay no stream.
@@ -41,19 +45,35 @@ pub async fn handle(
     proxy: Arc<Proxy>,
     request: Request<Incoming>,
 ) -> Response<Either<String, Relay>> {
+    let mut paid = None;
+    let mut response = respond(&proxy, request, &mut paid).await;
+    let headers = response.headers_mut();
+    headers.insert(PROXY_HEADER, HeaderValue::from_static("1"));
+    if let Some(budgets) = paid {
+        headers.insert(options::PAID, budgets);
+    }
+    response
+}
+
+/// Sets `paid` once the proxy's lease pays for the request, even if the upstream then fails.
+async fn respond(
+    proxy: &Arc<Proxy>,
+    request: Request<Incoming>,
+    paid: &mut Option<HeaderValue>,
+) -> Response<Either<String, Relay>> {
     let (head, body) = request.into_parts();
     let Args { allowed_origin, listen, is_exposed, .. } = &proxy.args;
     let allowed = origin::check(allowed_origin, listen, *is_exposed, &head.headers);
     if let Some(path) = head.uri.path().strip_prefix(OWN_PATHS)
         && (allowed.is_ok() || path == HEALTH_PATH)
     {
-        return own_response(&proxy, path).map(Either::Left);
+        return own_response(proxy, path).map(Either::Left);
     }
     let body = Unread::new(&head.headers, body);
     let url = proxy.upstream.url(&head.uri);
-    let provider = provider(&proxy, &head, url.as_ref().unwrap_or(&proxy.upstream.base));
+    let provider = provider(proxy, &head, url.as_ref().unwrap_or(&proxy.upstream.base));
 
-    match async { forward(&proxy, provider, allowed.and(url)?, head, body).await }.await {
+    match async { forward(proxy, provider, allowed.and(url)?, head, body, paid).await }.await {
         Ok(response) => response.map(Either::Right),
         Err(rejection) => {
             proxy.record(&rejection);
@@ -67,7 +87,7 @@ fn provider(proxy: &Proxy, head: &Parts, url: &Url) -> &'static Provider {
         let (path, user_agent) = (decoded_path(url), header(&head.headers, "user-agent"));
         match Provider::detect(url.host_str().unwrap_or_default(), &path, user_agent) {
             // Without `{model}`, the resource may be sized for Bedrock requests with a load of 1.
-            "http" if proxy.args.resource.contains(MODEL) && bedrock::model_in(&path).is_some() => {
+            "http" if proxy.args.resource.has_model() && bedrock::model_in(&path).is_some() => {
                 "bedrock"
             }
             detected => detected,
@@ -100,63 +120,53 @@ async fn forward(
     proxy: &Arc<Proxy>,
     provider: &'static Provider,
     url: Url,
-    mut head: Parts,
+    head: Parts,
     body: Unread,
+    paid: &mut Option<HeaderValue>,
 ) -> Result<Response<Relay>, Rejection> {
     if header(&head.headers, "upgrade").eq_ignore_ascii_case("websocket") {
         return Err(Rejection::bad_request("WebSocket connections are not supported"));
     }
     let options = Options::read(&proxy.args, &head.headers)?;
     let mut space = proxy.buffer.space();
-    let (mut body, mut request) = read(proxy, provider, &head, &url, body, &mut space).await?;
-    let mut is_metered = request.endpoint != Endpoint::Unmetered;
+    let (body, mut request) = read(proxy, provider, &head, &url, body, &mut space).await?;
+    let is_metered = request.endpoint != Endpoint::Unmetered;
+    let mut outgoing = Outgoing { head, url, body, is_metered, with_usage: None };
 
     let (mut exchange, mut may_have_expired) = (Exchange::new(proxy), false);
-    if let Some(name) = resource_name(proxy, &head, &request, options.place.lane.as_deref())? {
-        if proxy.args.stream_usage
-            && request.endpoint == Endpoint::Generate
-            && url.path().ends_with(stream_usage::PATH)
-        {
-            exchange.hides_usage = ask_for_usage(proxy, &mut head, &mut body).await?;
-        }
+    let lane = options.place.lane.as_deref();
+    if let Some((name, is_optional)) = resource_name(proxy, &outgoing.head, &request, lane)? {
         let resource = proxy.resources.get(&name);
         let (began, _waiting) = (Instant::now(), Counted::new(&proxy.metrics.waiting));
-        let admission = async {
-            loop {
-                match admit(proxy, &resource, &request, &options).await {
-                    Err(error) if request.has_unit_load && error.needs_dimensions => {
-                        if is_read(head.method.as_str()) {
-                            request.has_unit_load = false;
-                        } else {
-                            let provider = provider_for_tokens(proxy, &url).ok_or(error)?;
-                            request = inspect(proxy, provider, &head, &url, &body).await?;
-                        }
-                    }
-                    result => return result,
-                }
-            }
-        };
+        let admission = admit_any_load(proxy, &resource, &mut request, &options, &outgoing);
         let admission = space.wait(&resource, &options.place, admission);
         match proxy.stopping.run_until_cancelled(admission).await.ok_or_else(shutting_down)? {
             Ok(None) => {}
             Ok(Some((permit, loads))) => {
                 proxy.metrics.wait_seconds.observe(began.elapsed().as_secs_f64());
-                may_have_expired = began.elapsed() >= STALE_AFTER && has_sdk_token(&head);
-                let provider = request.provider;
-                is_metered = request.endpoint != Endpoint::Unmetered;
+                may_have_expired = began.elapsed() >= STALE_AFTER && has_sdk_token(&outgoing.head);
+                outgoing.is_metered = request.endpoint != Endpoint::Unmetered;
+                let may_ask =
+                    stream_usage::may_ask(&request, &outgoing.url, &outgoing.head.headers);
+                let (provider, lane) = (request.provider, options.place.lane_or_default());
                 let mut attempt = Attempt::new(request, loads.estimate);
                 attempt.is_reserved = loads.reserved.is_some();
-                exchange.admit(provider, resource, permit, attempt);
+                exchange.admit(provider, Arc::clone(&resource), permit, attempt, lane);
+                if may_ask && (exchange.is_billed() || proxy.args.stream_usage) {
+                    ask_for_usage(proxy, resource, &mut outgoing).await?;
+                }
             }
-            Err(rejection) if rejection.lacks_resource() && has_optional_model(proxy, &request) => {
+            Err(rejection) if rejection.lacks_resource() && is_optional => {
                 resource.warn_once("a request is not limited", &rejection);
             }
             Err(rejection) => return Err(rejection),
         }
     }
     space.keep()?;
-    let body = exchange.departure.watch(body.into());
-    let mut response = exchange.run(proxy.upstream.send(head, url, body, is_metered)).await?;
+    // If the client's lease pays, the proxy's has a spend of 0.
+    let budgets = exchange.paid().filter(|_| options.paid.is_none());
+    *paid = budgets.and_then(|names| serde_json::to_string(&names).ok()?.parse().ok());
+    let mut response = exchange.run(outgoing).await?;
     // The SDK has authenticated before the wait. Its retry does so again.
     if may_have_expired && matches!(response.status().as_u16(), 401 | 403) {
         response.headers_mut().entry("x-should-retry").or_insert(HeaderValue::from_static("true"));
@@ -164,24 +174,47 @@ async fn forward(
     Ok(response)
 }
 
-/// Makes a chat stream report its usage. Returns false if the request is unchanged.
+/// Admits a request. If the resource rejects the load of plain HTTP, `request` changes to one whose
+/// load has dimensions.
+async fn admit_any_load(
+    proxy: &Proxy,
+    resource: &Arc<Resource>,
+    request: &mut request::Request,
+    options: &Options,
+    Outgoing { head, url, body, .. }: &Outgoing,
+) -> Result<Option<(Permit, Loads)>, Rejection> {
+    loop {
+        match admit(proxy, resource, request, options).await {
+            Err(error) if request.has_unit_load && error.needs_dimensions() => {
+                if is_read(head.method.as_str()) {
+                    request.has_unit_load = false;
+                } else {
+                    let provider = provider_for_tokens(proxy, url).ok_or(error)?;
+                    *request = inspect(proxy, provider, head, url, body).await?;
+                }
+            }
+            result => return result,
+        }
+    }
+}
+
+/// Makes a chat stream ask for its usage, unless the upstream is known to reject that.
 async fn ask_for_usage(
     proxy: &Proxy,
-    head: &mut Parts,
-    body: &mut Received,
-) -> Result<bool, Rejection> {
-    let sent = body.bytes.clone();
+    resource: Arc<Resource>,
+    outgoing: &mut Outgoing,
+) -> Result<(), Rejection> {
+    if resource.rejects_stream_options.load(Relaxed) {
+        return Ok(());
+    }
+    let (sent, is_forced) = (outgoing.body.bytes.clone(), proxy.args.stream_usage);
     let changed = if sent.len() <= INLINE_BYTES_MAX {
-        stream_usage::ask(&sent)
+        stream_usage::ask(&sent, is_forced)
     } else {
-        parse_on_thread(proxy, move || stream_usage::ask(&sent)).await?
+        parse_on_thread(proxy, move || stream_usage::ask(&sent, is_forced)).await?
     };
-    let Some(changed) = changed else { return Ok(false) };
-    head.headers.insert(CONTENT_LENGTH, changed.len().into());
-    // A chunk cannot be removed from a compressed stream.
-    head.headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-    body.bytes = changed;
-    Ok(true)
+    outgoing.with_usage = changed.map(|parts| (parts, resource));
+    Ok(())
 }
 
 /// Returns true if the OpenAI or Anthropic SDK has sent a token, which may expire.
@@ -194,40 +227,38 @@ fn shutting_down() -> Rejection {
     Rejection::new(status, "shutting-down", "the proxy is shutting down").retryable()
 }
 
-/// Returns `None` for a request that is forwarded without a lease.
+/// Returns the resource of a request, and true if the request is forwarded without a lease when that
+/// does not exist. Returns `None` if it has no resource.
 fn resource_name(
     proxy: &Proxy,
     head: &Parts,
     request: &request::Request,
     lane: Option<&str>,
-) -> Result<Option<String>, Rejection> {
+) -> Result<Option<(String, bool)>, Rejection> {
     let template = &proxy.args.resource;
-    if !template.contains(MODEL) {
-        let name = fill(template, lane, "");
-        if !name::is_resource(&name) {
-            return Err(Rejection::bad_request("the lane does not form a valid resource name"));
+    let (model, is_optional) = match request.model.as_deref() {
+        Some(model) if template.has_model() => (Some(model), request.is_model_optional),
+        None if template.needs_model() => (request.stand_in_model(), true),
+        Some(_) | None => (None, false),
+    };
+    if model.is_some() || !template.needs_model() {
+        let name = template.fill(lane, model).ok_or_else(|| Rejection::lacks_lane(template))?;
+        if name::is_resource(&name) {
+            return Ok(Some((name, is_optional)));
         }
-        return Ok(Some(name));
+        if !is_optional {
+            let part = if model.is_some() { "model" } else { "lane" };
+            let message = format!("the {part} does not form a valid resource name");
+            return Err(Rejection::bad_request(message));
+        }
     }
-    match request.model.as_ref().map(|model| fill(template, lane, model)) {
-        Some(name) if name::is_resource(&name) => return Ok(Some(name)),
-        Some(_) if !request.is_model_optional => {
-            return Err(Rejection::bad_request("the model does not form a valid resource name"));
-        }
-        // Two warnings, so that a file upload does not suppress the one for a prompt.
-        _ if request.endpoint.has_prompt() => {
-            proxy.warn_once("a prompt has no valid model, so it is not limited");
-        }
-        _ if head.method == Method::POST => {
-            proxy.warn_once("a POST has no valid model, so it is not limited");
-        }
-        _ => {}
+    // Two warnings, so that a file upload does not suppress the one for a prompt.
+    if request.endpoint.has_prompt() {
+        proxy.warn_once("a prompt has no valid model, so it is not limited");
+    } else if head.method == Method::POST {
+        proxy.warn_once("a POST has no valid model, so it is not limited");
     }
     Ok(None)
-}
-
-fn has_optional_model(proxy: &Proxy, request: &request::Request) -> bool {
-    request.is_model_optional && proxy.args.resource.contains(MODEL)
 }
 
 /// Reads and inspects a body. One above `--max-body` is rejected if it is a prompt, or if it may be
@@ -252,7 +283,7 @@ async fn read(
     let body = body.read(max, space).await?;
     let request = inspect(proxy, provider, head, url, &body).await?;
 
-    let lacks_model = is_post && request.model.is_none() && proxy.args.resource.contains(MODEL);
+    let lacks_model = is_post && request.model.is_none() && proxy.args.resource.has_model();
     let may_be_json = matches!(body.bytes.trim_ascii_start(), [] | [b'{', ..])
         || head.headers.contains_key("content-encoding");
     if body.is_partial() && (request.endpoint.has_prompt() || lacks_model && may_be_json) {
@@ -270,14 +301,17 @@ async fn inspect(
 ) -> Result<request::Request, Rejection> {
     let (is_post, encoding) =
         (head.method == Method::POST, header(&head.headers, "content-encoding"));
-    if !is_post || (encoding.is_empty() && body.bytes.len() <= INLINE_BYTES_MAX) {
-        return Ok(request::Request::inspect(provider, is_post, url, &body.bytes));
-    }
-    let (url, encoding, body) = (url.clone(), encoding.to_owned(), body.bytes.clone());
-    let bytes_max = DECODED_BYTES_MAX.max(proxy.args.max_body as usize);
-    let parse =
-        move || request::Request::inspect_encoded(provider, &url, &body, &encoding, bytes_max);
-    parse_on_thread(proxy, parse).await
+    let mut request = if !is_post || (encoding.is_empty() && body.bytes.len() <= INLINE_BYTES_MAX) {
+        request::Request::inspect(provider, is_post, url, &body.bytes)
+    } else {
+        let (url, encoding, body) = (url.clone(), encoding.to_owned(), body.bytes.clone());
+        let bytes_max = DECODED_BYTES_MAX.max(proxy.args.max_body as usize);
+        let parse =
+            move || request::Request::inspect_encoded(provider, &url, &body, &encoding, bytes_max);
+        parse_on_thread(proxy, parse).await?
+    };
+    request.body_bytes = body.length.map(|length| length as u64);
+    Ok(request)
 }
 
 async fn parse_on_thread<T: Send + 'static>(

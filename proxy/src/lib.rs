@@ -9,11 +9,14 @@
 //!   state.rs      state shared by all connections
 //!   handler.rs    one request: read the body, acquire, forward
 //!   origin.rs     requests from web pages
+//!   options.rs    the `RateQueue-` headers of a request
+//!   template.rs   the placeholders in the resource's name
 //!   body.rs       buffering or streaming a request's body
 //!   buffer.rs     sharing the memory for bodies among the waiters
 //!   admission.rs  acquiring, and the fallback when the cluster is unavailable
 //!   local.rs      the in-process limiter of that fallback
 //!   resources.rs  cached state per resource
+//!   outgoing.rs   sending a request, and asking a chat stream for its usage
 //!   upstream.rs   the HTTP client, and which headers are forwarded
 //!   departure.rs  whether a cancelled request has left
 //!   links.rs      the upstream's URLs in response headers
@@ -35,13 +38,14 @@ mod local;
 mod metrics;
 mod options;
 mod origin;
+mod outgoing;
 mod provider;
 mod reads;
 mod rejection;
 mod resources;
 mod server;
 mod state;
-mod stream_usage;
+mod template;
 mod upstream;
 
 pub use args::Args;

@@ -15,20 +15,25 @@ use crate::resources::Place;
 const PRIORITY: &str = "ratequeue-priority";
 const LANE: &str = "ratequeue-lane";
 const METADATA: &str = "ratequeue-metadata";
-/// These headers are never forwarded.
-pub const HEADERS: [&str; 3] = [PRIORITY, LANE, METADATA];
+/// The budgets that a lease with a spend has charged for the request, as a JSON array. A client sends
+/// it for its own lease, and the proxy responds with it for the proxy's.
+pub const PAID: &str = "ratequeue-paid";
+/// No request header that starts with this is forwarded.
+pub const PREFIX: &str = "ratequeue-";
 
 #[derive(Debug)]
 pub struct Options {
     pub place: Place,
     pub metadata: BTreeMap<String, String>,
+    /// Set if the client's own lease pays for the request: the budgets that it has charged.
+    pub paid: Option<Vec<String>>,
 }
 
 impl Options {
     pub fn read(args: &Args, headers: &HeaderMap) -> Result<Self, Rejection> {
         let headers = if args.ignore_headers { &HeaderMap::new() } else { headers };
         let place = Place { priority: priority(args, headers)?, lane: lane(args, headers)? };
-        Ok(Self { place, metadata: metadata(headers)? })
+        Ok(Self { place, metadata: metadata(headers)?, paid: paid(headers)? })
     }
 }
 
@@ -38,6 +43,15 @@ fn priority(args: &Args, headers: &HeaderMap) -> Result<u8, Rejection> {
         Some([digit @ b'0'..=b'9']) => Ok(digit - b'0'),
         Some(_) => Err(Rejection::bad_request("RateQueue-Priority must be 0 (first) to 9 (last)")),
     }
+}
+
+fn paid(headers: &HeaderMap) -> Result<Option<Vec<String>>, Rejection> {
+    let mut values = headers.get_all(PAID).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    let names = serde_json::from_slice(value.as_bytes()).ok().filter(|_| values.next().is_none());
+    names.map(Some).ok_or_else(|| {
+        Rejection::bad_request("RateQueue-Paid must be one JSON array with the names of budgets")
+    })
 }
 
 /// Reads a lane's id, however much of it is percent-encoded. A comma means joined headers.

@@ -8,8 +8,10 @@ use ratequeue_api::client::ClientError;
 use ratequeue_api::error::ErrorCode;
 
 use crate::provider::Provider;
+use crate::template::Template;
 
 const UNAVAILABLE: &str = "unavailable";
+const LANE: &str = "lane";
 
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{message}")]
@@ -19,11 +21,13 @@ pub struct Rejection {
     pub message: String,
     pub retry_after_ms: Option<u64>,
     /// The budget at fault. `code` then says nothing about the resource.
-    pub budget: Option<String>,
+    pub budget: Option<Box<str>>,
     /// The cost of a load that is too large, and the capacity of its limit.
     pub excess: Option<(u64, u64)>,
-    /// True if the limits or prices need other dimensions than the load has.
-    pub needs_dimensions: bool,
+    /// The field at fault, such as `load` or `lane`.
+    pub field: Option<Box<str>>,
+    /// True if only the earmarks of other leases block the budget.
+    pub is_earmarked: bool,
     /// The value of `x-should-retry`, which the OpenAI and Anthropic SDKs obey.
     pub should_retry: bool,
 }
@@ -37,13 +41,22 @@ impl Rejection {
             retry_after_ms: None,
             budget: None,
             excess: None,
-            needs_dimensions: false,
+            field: None,
+            is_earmarked: false,
             should_retry: false,
         }
     }
 
     pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "bad-request", message)
+    }
+
+    /// Rejects a request whose lane the resource's name needs.
+    pub fn lacks_lane(template: &Template) -> Self {
+        let message = format!(
+            "{template}: the request has no lane. For work without a tenant, write {{lane=default}}."
+        );
+        Self { field: Some(LANE.into()), ..Self::bad_request(message) }
     }
 
     pub fn unavailable(message: String) -> Self {
@@ -69,6 +82,28 @@ impl Rejection {
         self.code == ErrorCode::LoadExceedsCapacity.as_str()
     }
 
+    /// Returns true if a budget has no space for the load, so that a smaller one may fit.
+    pub fn exceeds_budget(&self) -> bool {
+        let is_exhausted = self.code == ErrorCode::LimitExceeded.as_str() && !self.is_earmarked;
+        self.budget.is_some() && (is_exhausted || self.exceeds_capacity())
+    }
+
+    /// Returns true if the limits or prices need other dimensions than the load has.
+    pub fn needs_dimensions(&self) -> bool {
+        self.field.as_deref() == Some("load")
+    }
+
+    /// Returns true if a budget of money needs a price that covers the request.
+    pub fn needs_price(&self) -> bool {
+        self.field.as_deref() == Some("prices")
+    }
+
+    /// Returns the part of its tenant that the request lacks: `lane` or `metadata.KEY`.
+    fn missing(&self) -> Option<&str> {
+        let is_key = |field: &str| self.budget.is_some() && field.starts_with("metadata.");
+        self.field.as_deref().filter(|field| *field == LANE || is_key(field))
+    }
+
     /// Returns true if the resource does not exist, or is outside the scope of the proxy's key.
     pub fn lacks_resource(&self) -> bool {
         let codes = [ErrorCode::ResourceNotFound, ErrorCode::Forbidden];
@@ -76,7 +111,14 @@ impl Rejection {
     }
 
     pub fn response(&self, provider: &Provider) -> Response<String> {
-        let message = format!("RateQueue: {} ({})", self.message, self.code);
+        let advice = match self.missing() {
+            Some(LANE) => {
+                " Name the lane in the header RateQueue-Lane, or with the proxy's --lane."
+            }
+            Some(_) => " Name the value in the header RateQueue-Metadata.",
+            None => "",
+        };
+        let message = format!("RateQueue: {}{advice} ({})", self.message, self.code);
         let mut response =
             Response::new(provider.error_body(self.status.as_u16(), self.code, &message));
         *response.status_mut() = self.status;
@@ -90,6 +132,9 @@ impl Rejection {
         }
         if let Some(budget) = self.budget.as_ref().and_then(|name| name.parse().ok()) {
             headers.insert("ratequeue-budget", budget);
+        }
+        if let Some(field) = self.missing().and_then(|field| field.parse().ok()) {
+            headers.insert("ratequeue-missing", field);
         }
         response
     }
@@ -108,7 +153,8 @@ impl From<ClientError> for Rejection {
                 return Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", message);
             }
         };
-        let budget = problem.budget.clone();
+        let (budget, is_earmarked) =
+            (problem.budget.as_deref().map(Box::from), problem.is_earmarked());
         let status = match problem.status {
             429 => StatusCode::TOO_MANY_REQUESTS,
             400 | 422 => StatusCode::BAD_REQUEST,
@@ -124,7 +170,8 @@ impl From<ClientError> for Rejection {
             retry_after_ms: problem.retry_after_ms,
             budget,
             excess: problem.cost.zip(problem.capacity),
-            needs_dimensions: problem.field.as_deref() == Some("load"),
+            field: problem.field.map(Box::from),
+            is_earmarked,
             ..rejection
         }
     }

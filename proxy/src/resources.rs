@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -11,14 +12,11 @@ use tokio::sync::Notify;
 
 use crate::cold_start::{ColdStart, Creator, Read};
 use crate::local::LocalLimiter;
-use crate::provider::attempt::Feedback;
 use crate::provider::estimate::Estimates;
+use crate::provider::feedback::Feedback;
 use crate::provider::limits::{Definition, Limit, Limits};
 use crate::provider::request::{Request, Tokens};
 
-/// The placeholders in a resource name.
-pub const MODEL: &str = "{model}";
-const LANE: &str = "{lane}";
 /// Clients choose the model and the lane, so the number of names needs a bound.
 const RESOURCES_MAX: usize = 1_024;
 const FRESH: Duration = Duration::from_secs(60);
@@ -32,10 +30,11 @@ pub struct Place {
     pub lane: Option<String>,
 }
 
-/// Fills the placeholders of a resource name. `lane` is already encoded, and so has no braces. The
-/// model comes last, so that it cannot add a placeholder.
-pub fn fill(template: &str, lane: Option<&str>, model: &str) -> String {
-    template.replace(LANE, lane.unwrap_or("default")).replace(MODEL, model)
+impl Place {
+    /// Returns the lane in which the server queues the request.
+    pub fn lane_or_default(&self) -> &str {
+        self.lane.as_deref().unwrap_or("default")
+    }
 }
 
 /// The resources by name, each with the time of its last request.
@@ -69,6 +68,8 @@ impl Resources {
 pub struct Resource {
     pub name: String,
     pub estimates: Mutex<Estimates>,
+    /// True once the upstream has served a stream only without the request for its usage.
+    pub rejects_stream_options: AtomicBool,
     pub local: Mutex<LocalLimiter>,
     /// Until then, the fallback applies without trying the cluster.
     pub down_until: Mutex<Option<Instant>>,
@@ -93,6 +94,15 @@ impl Resource {
 
     pub fn estimate(&self, request: &Request) -> Tokens {
         self.estimates.lock().estimate(request, &self.definition(), Instant::now())
+    }
+
+    /// Returns the estimate without a maximum that is reserved only because the resource is unknown.
+    pub fn estimate_without_precaution(&self, request: &Request) -> Tokens {
+        if !self.definition().limits.is_empty() {
+            return self.estimate(request);
+        }
+        let assumed = Definition { is_assumed_uncapped: true, ..Definition::default() };
+        self.estimates.lock().estimate(request, &assumed, Instant::now())
     }
 
     /// Converts feedback for the server, and keeps the provider's quotas for the local fallback.
@@ -199,22 +209,24 @@ impl Resource {
 
 #[cfg(test)]
 mod tests {
-    use ratequeue_api::name;
-    use serde_json::Value;
-
     use super::*;
+    use crate::provider::Provider;
 
     #[test]
-    fn placeholders_match_the_shared_cases() {
-        let cases: Value =
-            serde_json::from_str(include_str!("../../sdk/conformance/names.json")).unwrap();
-        for case in cases["placeholders"].as_array().unwrap() {
-            let id = |id: &Value| id.as_str().map_or_else(|| id.to_string(), name::part);
-            let (lane, model) = (case.get("lane").map(id), case["model"].as_str().unwrap_or(""));
-            let filled = fill(case["template"].as_str().unwrap(), lane.as_deref(), model);
-            let valid = name::is_resource(&filled).then_some(filled.as_str());
-            assert_eq!(valid, case["name"].as_str(), "{case}");
-        }
+    fn only_an_unknown_resource_reserves_the_maximum_as_a_precaution() {
+        let url = "https://api.openai.com/v1/chat/completions".parse().unwrap();
+        let body = br#"{"max_tokens": 500}"#;
+        let request = Request::inspect(Provider::named("openai"), true, &url, body);
+        let outputs = |resource: &Resource| {
+            [resource.estimate(&request), resource.estimate_without_precaution(&request)]
+                .map(|load| load.output)
+        };
+        let resource = Resource::default();
+        assert_eq!(outputs(&resource), [500, 200]);
+
+        let small_cap = r#"{"limits": {"day": {"kind": "rate", "cost": "load", "quota": 9000, "period": "day"}}}"#;
+        *resource.definition.lock() = Arc::new(serde_json::from_str(small_cap).unwrap());
+        assert_eq!(outputs(&resource), [500, 500]);
     }
 
     #[test]

@@ -23,7 +23,6 @@ use crate::args::{Args, OnUnavailable};
 use crate::handler::handle;
 use crate::reads::SmallReads;
 use crate::rejection::find_cause;
-use crate::resources::MODEL;
 use crate::state::Proxy;
 
 const CONNECTIONS_MAX: u64 = 10_000;
@@ -64,10 +63,10 @@ pub async fn run(args: Args, client: Client) -> Result<(), Error> {
         .collect::<io::Result<Vec<_>>>()
         .map_err(|error| Error::Start(format!("cannot handle signals: {error}")))?;
     let listener = bind(address).map_err(|error| cannot_listen(&proxy.args.listen, &error))?;
-    if !proxy.args.resource.contains(MODEL)
+    if let Some(name) = proxy.args.resource.fill(None, None)
         && matches!(proxy.args.on_unavailable, OnUnavailable::Local(_))
     {
-        proxy.resources.get(&proxy.args.resource).refresh(&proxy.client).await;
+        proxy.resources.get(&name).refresh(&proxy.client).await;
     }
     announce(&proxy, &listener);
 

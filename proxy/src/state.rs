@@ -85,7 +85,7 @@ impl Proxy {
         let mut warned = self.warned.lock();
         if !warned.contains(&warning) {
             warned.push(warning);
-            tracing::warn!(resource = self.args.resource, "{warning}");
+            tracing::warn!(resource = self.args.resource.to_string(), "{warning}");
         }
     }
 

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use hyper::header::{ACCEPT_ENCODING, CONNECTION, HeaderValue};
+use hyper::header::{ACCEPT_ENCODING, CONNECTION, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Response, StatusCode, Uri};
 use reqwest::{Body, Certificate, Url};
@@ -106,7 +106,9 @@ impl Upstream {
     ) -> Result<Response<Body>, SendError> {
         let links = Links::new(&self.base, &headers);
         remove_hop_by_hop(&mut headers);
-        for name in CONSUMED.into_iter().chain(options::HEADERS) {
+        let own = headers.keys().filter(|name| name.as_str().starts_with(options::PREFIX));
+        let own: Vec<_> = own.cloned().collect();
+        for name in own.iter().map(HeaderName::as_str).chain(CONSUMED) {
             headers.remove(name);
         }
         if is_metered {

@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 
 use super::setup::{
-    DEAD_URL, ProxyProcess, RESOURCE, STREAM_HEAD, Setup, USAGE, Upstream, assert_rejected, send,
+    DEAD_URL, ProxyProcess, RESOURCE, Setup, USAGE, Upstream, assert_rejected, send,
 };
 use crate::harness::{Node, run};
 
@@ -15,20 +15,20 @@ const ESTIMATE: u64 = 2_025;
 
 /// Gives the user `default` a budget of `quota` millionths. No other user has a budget. A request
 /// without `user` in its metadata belongs to `default`.
-async fn start_with_budget(quota: u64, flags: &[&str]) -> Setup {
+pub async fn start_with_budget(quota: u64, flags: &[&str]) -> Setup {
     let setup = Setup::start(flags).await;
     let cap = json!({"kind": "rate", "quota": quota, "window_ms": 3_600_000, "cost": "spend"});
     setup.node.client.create("user:default", json!({"cap": cap})).await;
     let patch = json!({
-        "budgets": ["user:{metadata.user}"],
+        "budgets": ["user:{metadata.user=default}"],
         "prices": {"input": 2_500_000, "output": 10_000_000, "cache_read": 1_250_000},
     });
-    setup.node.client.patch(&format!("/v1/resources/{RESOURCE}"), patch).await.is(200);
+    setup.patch(patch).await;
     setup
 }
 
 /// Waits until no lease is held, and returns the spend of the user `default`.
-async fn spent(setup: &Setup) -> Value {
+pub async fn spent(setup: &Setup) -> Value {
     setup.wait_for_stat("/held", 0).await;
     setup.node.client.stats("user:default").await["limits"]["cap"]["used"].take()
 }
@@ -116,7 +116,7 @@ async fn a_rejection_by_a_budget_is_not_attributed_to_the_resource() {
     // The proxy cannot read a template's instance before its first grant, so it infers the
     // instance's limits from rejections. It must not mistake a budget's rejection for one by the
     // instance.
-    let budgets = ["user:{metadata.user}"];
+    let budgets = ["user:{metadata.user=default}"];
     let template = json!({"match": "new/*", "limits": tokens(1_000), "budgets": budgets});
     client.put("/v1/templates/new", template).await.is(201);
     let proxy = ProxyProcess::start(&node.url(), &upstream.url, "new/{model}", &flags).await;
@@ -145,39 +145,31 @@ async fn a_rejection_by_a_budget_is_not_attributed_to_the_resource() {
 #[tokio::test]
 async fn responses_without_usage_warn_once_and_a_background_one_bills_its_maximum() {
     let setup = start_with_budget(1_000_000, &["--provider", "openai"]).await;
-    // Counts two warnings in the log: [a stream had no usage, a request without tokens was free].
-    let warnings =
-        || ["include_usage", "billed nothing"].map(|text| setup.proxy.log().matches(text).count());
     setup.exchange(200, "", USAGE).await.text().await.unwrap();
-    assert_eq!((spent(&setup).await, warnings()), (json!(330), [0, 0]));
+    assert_eq!(spent(&setup).await, 330);
+    assert!(!setup.proxy.log().contains("include_usage"));
 
     for _ in 0..2 {
         let (response, mut peer) = setup.stream("").await;
-        peer.chunk("data: {\"choices\": [{\"delta\": {\"content\": \"42\"}}]}\n\n").await;
+        peer.chunk(TEXT_EVENT).await;
         peer.chunk("").await;
         response.text().await.unwrap();
     }
     // Each stream without usage is billed 35: 10 tokens of input and the 1 token of its text.
     setup.proxy.assert_logged_once("include_usage").await;
-    assert_eq!((spent(&setup).await, warnings()), (json!(400), [1, 0]));
+    assert_eq!(spent(&setup).await, 400);
 
     let body = r#"{"model": "m", "background": true, "max_output_tokens": 800}"#;
-    for path in ["/v1/responses", "/v1/audio/speech", "/v1/audio/speech"] {
-        let response = send(setup.proxy.chat_at(path).body(body));
-        setup.upstream.next().await.1.respond(200, "", "{}").await;
-        response.await.unwrap().text().await.unwrap();
-    }
-    // The background response is billed its 800 `max_output_tokens`, and the speech requests
-    // nothing: 400 + 800 * 10.
-    setup.proxy.assert_logged_once("billed nothing").await;
-    assert_eq!((spent(&setup).await, warnings()), (json!(8_400), [1, 1]));
+    setup.load_of("m", setup.proxy.chat_at("/v1/responses").body(body), "", "{}").await;
+    // The background response is billed its 800 `max_output_tokens`: 400 + 800 * 10.
+    assert_eq!(spent(&setup).await, 8_400);
 }
 
 /// A stream event with one token of text, and no usage.
-const TEXT_EVENT: &str = "data: {\"choices\": [{\"delta\": {\"content\": \"42\"}}]}\n\n";
+pub const TEXT_EVENT: &str = "data: {\"choices\": [{\"delta\": {\"content\": \"42\"}}]}\n\n";
 
 /// Returns the part of the monthly spend that is based on estimates instead of reported usage.
-async fn estimated_spend(setup: &Setup) -> u64 {
+pub async fn estimated_spend(setup: &Setup) -> u64 {
     let usage = setup.node.client.get("/v1/usage?period=month").await.body;
     usage["items"]
         .as_array()
@@ -224,35 +216,6 @@ async fn a_request_that_is_cancelled_before_it_is_sent_costs_nothing() {
     let _received = setup.upstream.next().await;
     drop(client);
     assert_eq!(spent(&setup).await, ESTIMATE);
-}
-
-#[tokio::test]
-async fn the_stream_usage_flag_bills_real_usage_and_forwards_it_only_on_request() {
-    let setup = start_with_budget(1_000_000, &["--stream-usage"]).await;
-    let usage = format!("data: {}\n\n", USAGE.replacen('{', r#"{"choices": [], "#, 1));
-    let with_usage_option =
-        r#"{"model":"m","stream":true,"stream_options":{"include_usage":true}}"#;
-    // The proxy always asks the upstream for the usage event. The client receives that event only
-    // if it asked too.
-    for (body, expected_usage) in
-        [(r#"{"model":"m","stream":true}"#, ""), (with_usage_option, &usage)]
-    {
-        let response = send(setup.proxy.chat().body(body));
-        let (forwarded, mut peer) = setup.upstream.next().await;
-        assert!(forwarded.ends_with(with_usage_option), "{forwarded}");
-        peer.write(format!("{STREAM_HEAD}connection: close\r\n\r\n")).await;
-        peer.chunk(TEXT_EVENT).await;
-        let mut response = response.await.unwrap();
-        assert_eq!(response.chunk().await.unwrap().unwrap(), TEXT_EVENT);
-        // The usage event is split across two chunks.
-        for chunk in [&usage[..9], &usage[9..], "data: [DONE]", ""] {
-            peer.chunk(chunk).await;
-        }
-        assert_eq!(response.text().await.unwrap(), format!("{expected_usage}data: [DONE]"));
-    }
-    // Both streams are billed their real usage of 330.
-    assert_eq!(spent(&setup).await, 660);
-    assert_eq!(estimated_spend(&setup).await, 0);
 }
 
 #[tokio::test]

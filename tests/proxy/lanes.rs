@@ -72,12 +72,12 @@ async fn a_lane_in_the_resource_name_gives_each_tenant_its_own_pause() {
     let limits = json!({"slots": {"kind": "concurrency", "quota": 1}});
     node.client.put("/v1/templates/own", json!({"match": "own:*", "limits": limits})).await.is(201);
 
-    for (template, suffix) in [("own:{lane}", ""), ("own:{lane}:{model}", ":m")] {
+    for (template, suffix) in [("own:{lane=none}", ""), ("own:{lane=none}:{model}", ":m")] {
         let flags = ["--wait", "0"];
         let proxy = ProxyProcess::start(&node.url(), &upstream.url, template, &flags).await;
         let in_lane = |lane: &str| proxy.chat().header("RateQueue-Lane", lane);
         // Each tenant's request passes, although the tenants before it are paused.
-        for (lane, in_path) in [("a", "a"), ("auth0|1", "auth0%257C1"), ("", "default")] {
+        for (lane, in_path) in [("a", "a"), ("auth0|1", "auth0%257C1"), ("", "none")] {
             let (resource, response) = (format!("own:{in_path}{suffix}"), send(in_lane(lane)));
             let (_, peer) = upstream.next().await;
             wait_for_stat(&node.client, &resource, "/held", 1).await;

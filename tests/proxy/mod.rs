@@ -1,9 +1,11 @@
 //! `ratequeue proxy` as a process, between a real node and a scripted upstream.
 
 mod adaptive;
+mod bills;
 mod budgets;
 mod buffer;
 mod charges;
+mod earmarks;
 mod fallback;
 mod feedback;
 mod forwarding;
@@ -14,4 +16,6 @@ mod max_tokens;
 mod origins;
 mod setup;
 mod slow;
+mod stream_usage;
+mod tenants;
 mod uploads;

@@ -215,6 +215,11 @@ impl Setup {
         self.node.client.put(&format!("/v1/resources/{RESOURCE}"), resource).await.is(200);
     }
 
+    /// Changes the resource.
+    pub async fn patch(&self, patch: Value) {
+        self.node.client.patch(&format!("/v1/resources/{RESOURCE}"), patch).await.is(200);
+    }
+
     /// Sends `request`, and makes the upstream respond with 200, `headers` and `body`. Returns the
     /// load that the proxy acquired from `llm/{model}`, once the lease has been released.
     pub async fn load_of(

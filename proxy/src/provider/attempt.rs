@@ -3,21 +3,19 @@
 use std::time::SystemTime;
 
 use hyper::HeaderMap;
-use ratequeue_api::client::{Outcome, Report};
-use ratequeue_api::feedback::Observation;
-use ratequeue_api::lease::Load;
+use ratequeue_api::client::Outcome;
 use serde_json::Value;
 
-use super::bill::Bill;
-use super::caps::Caps;
+use super::bill::{INPUT, Items, OUTPUT, Units};
 use super::estimate::Estimates;
-use super::limits::{Definition, Limits};
+use super::feedback::Feedback;
+use super::limits::Definition;
 use super::meter::{Framing, Meter, Reading};
 use super::quota::{self, Context, Quota};
 use super::request::{Endpoint, Prompt, Request, Tokens};
 use super::time::MINUTE_MS;
 use super::usage::Usage;
-use super::{DATA, errors, header, time};
+use super::{DATA, errors, header, time, work};
 
 /// The way in which an attempt ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,80 +28,6 @@ pub enum End {
     Broken,
     /// No connection to the upstream was made.
     Unsent,
-}
-
-/// The reason why a successful response has no exact bill.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Inexact {
-    /// The provider reported no usage for a prompt.
-    Estimated,
-    /// Neither the load nor the response has tokens, as for speech.
-    NoTokens,
-}
-
-/// The content of one report to the server.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Feedback {
-    pub used: Usage,
-    /// True if the usage is unknown, or if prices cannot express it.
-    pub is_estimated: bool,
-    /// The charge for the resource's limits, if it is not `used`.
-    pub counted: Option<Tokens>,
-    /// The longest window to which `counted` applies, if the resource has a longer one.
-    pub counted_window_ms: Option<u64>,
-    pub bill: Bill,
-    pub outcome: Outcome,
-    pub retry_after_ms: Option<u64>,
-    /// True if a complete response to a prompt had no usage in a known format.
-    pub lacks_usage: bool,
-    pub inexact: Option<Inexact>,
-    quotas: Vec<Quota>,
-    /// The estimate that was acquired.
-    load: Tokens,
-    /// True if the report must refund a reservation, even if the usage is unknown.
-    ends_reservation: bool,
-    /// True if the report refunds a load of 1.
-    is_uncounted: bool,
-}
-
-impl Feedback {
-    /// Maps the provider's quotas to the resource's limits.
-    pub fn observations<'a>(
-        &'a self,
-        limits: &'a Limits,
-    ) -> impl Iterator<Item = (&'a String, Observation)> {
-        limits.iter().filter_map(|(name, limit)| Some((name, quota::observe(&self.quotas, limit)?)))
-    }
-
-    /// Returns `used`, with the load for each unknown dimension.
-    fn charge(&self) -> Tokens {
-        let input = self.used.input.unwrap_or(self.load.input);
-        let output = self.used.output.unwrap_or(self.load.output);
-        Caps::default().apply(Tokens { input, output })
-    }
-
-    pub fn report(&self, limits: &Limits) -> Report {
-        let mut report = Report::default();
-        if self.is_uncounted {
-            report.used = Some(Load::One(0));
-        } else if self.used != Usage::UNKNOWN || self.ends_reservation {
-            // Unknown dimensions repeat their load, as the other clients do.
-            report.used = Some(as_load(self.charge()));
-        }
-        report.counted = self.counted.map(as_load);
-        report.counted_window_ms = self.counted_window_ms;
-        // The client omits this for a lease without prices.
-        report.billed = self.bill.dimensions();
-        report.estimated = self.is_estimated.then_some(true);
-        report.outcome = Some(self.outcome).filter(|outcome| *outcome != Outcome::Ok);
-        report.retry_after_ms = self.retry_after_ms;
-        self.observations(limits)
-            .fold(report, |report, (name, each)| report.observation(name, each))
-    }
-}
-
-fn as_load(Tokens { input, output }: Tokens) -> Load {
-    Load::Map([("input".to_owned(), input), ("output".to_owned(), output)].into())
 }
 
 /// One request that was admitted with the estimate `load`.
@@ -241,19 +165,62 @@ impl Attempt {
         let meter = self.response.as_mut().and_then(|response| response.meter.take());
         let reading = meter.map(|meter| meter.finish(end == End::Eof)).unwrap_or_default();
         let mut feedback = self.reported(end, &reading, estimates, resource);
-        feedback.bill.unpriced.take_if(|_| !self.is_priced);
-        feedback.is_uncounted = self.is_uncounted();
+        feedback.unit_usage = self.is_uncounted().then_some(0);
+        feedback.is_estimated = !self.is_usage_known(end, &reading, feedback.outcome);
 
-        let is_known = self.is_usage_known(end, &reading, feedback.outcome);
-        feedback.is_estimated = !is_known || feedback.bill.unpriced.is_some();
-        let needs_guess = !is_known && (self.billed_lane.is_some() || resource.usage_days > 0);
-        if needs_guess && let Some(guess) = self.guess(&reading, estimates) {
+        let is_recorded = self.billed_lane.is_some() || resource.usage_days > 0;
+        let needs_guess = feedback.is_estimated && is_recorded;
+        let guess = if needs_guess { self.guess(&reading, estimates) } else { None };
+        if let Some(guess) = guess {
             // The limits keep a reservation, as the provider does, but it must not become the usage.
             feedback.counted =
                 feedback.counted.or(Some(feedback.charge()).filter(|it| *it != guess));
             feedback.used = Usage { input: Some(guess.input), output: Some(guess.output) };
         }
+        if self.is_priced {
+            self.bill(&mut feedback, end, &reading, guess);
+        }
         feedback
+    }
+
+    /// Adds the bill of a lease that has a spend. Without one, the server prices the load.
+    fn bill(&self, feedback: &mut Feedback, end: End, reading: &Reading, guess: Option<Tokens>) {
+        let status = self.response.as_ref().map(|response| response.status);
+        feedback.is_free = status.is_none() && end == End::Unsent;
+        if feedback.is_free || status >= Some(300) || is_rejected(reading, feedback.outcome) {
+            feedback.bill_nothing();
+        } else if self.request.has_unit_load {
+            // The server takes a release without a report for an estimate.
+            feedback.unit_usage = (feedback.outcome == Outcome::Ok).then_some(1);
+        } else if self.request.provider.format().is_some()
+            && (status.is_some() || self.request.prompt.is_some())
+        {
+            feedback.bill(self.items(reading, guess), status.is_some());
+        }
+    }
+
+    /// Returns the complete bill of a request that may have been served.
+    fn items(&self, reading: &Reading, guess: Option<Tokens>) -> Option<Items> {
+        let bill = &reading.bill;
+        if bill.counts.values().all(|count| *count == 0)
+            && let Some((known, guessed)) = work::units(&self.request, bill.seconds)
+        {
+            return bill.items(known, &guessed);
+        }
+        let is_pending = reading.error.is_none() && reading.usage.output.is_none();
+        let background = self.request.prompt.filter(|prompt| prompt.is_background && is_pending);
+        let has_input = bill.counts.contains_key(INPUT);
+        let (input, output) = match (background.and_then(|prompt| prompt.maximum), guess) {
+            // The provider goes on to generate, and its usage never passes the proxy.
+            (Some(maximum), _) => {
+                (if has_input { 0 } else { self.load.input }, maximum.max(reading.text()))
+            }
+            (None, Some(Tokens { input, output })) if !has_input => {
+                (input, output.saturating_sub(*bill.counts.get(OUTPUT).unwrap_or(&0)))
+            }
+            (None, _) => (0, reading.text()),
+        };
+        bill.items(Units::new(), &[(INPUT, input), (OUTPUT, output)].into())
     }
 
     /// Returns true if the provider has not counted a plain request, and no budget or price would
@@ -282,7 +249,7 @@ impl Attempt {
     }
 
     /// Returns the most likely usage of a prompt whose usage is unknown.
-    fn guess(&self, reading: &Reading, estimates: &mut Estimates) -> Option<Tokens> {
+    fn guess(&self, reading: &Reading, estimates: &Estimates) -> Option<Tokens> {
         let prompt = self.request.prompt.filter(|it| !it.is_background || it.maximum.is_none())?;
         let (usage, text) = (reading.usage, reading.text());
         let usual = estimates.guess(&self.request, prompt, self.billed_lane.as_deref(), text);
@@ -312,8 +279,7 @@ impl Attempt {
         let Some(response) = &self.response else {
             let is_free = end == End::Unsent && self.request.prompt.is_some();
             let used = if is_free { Usage::ZERO } else { Usage::UNKNOWN };
-            let bill = if end == End::Unsent { Bill::FREE } else { Bill::default() };
-            return Feedback { used, bill, outcome: Outcome::Failed, ..feedback };
+            return Feedback { used, outcome: Outcome::Failed, ..feedback };
         };
 
         let status = match &reading.error {
@@ -348,10 +314,8 @@ impl Attempt {
         } else if used.input.max(used.output) > Some(0) {
             feedback.used = used;
         }
-        feedback.bill = if response.status >= 300 { Bill::FREE } else { self.bill(reading) };
-        if status < 300 && feedback.outcome == Outcome::Ok {
-            feedback.inexact = self.inexact(reading);
-        }
+        feedback.is_inexact =
+            status < 300 && feedback.outcome == Outcome::Ok && self.lacks_count(reading);
         if status == 429 {
             feedback.quotas = quota::in_error(error);
         }
@@ -361,24 +325,14 @@ impl Attempt {
         feedback
     }
 
-    /// Returns the bill of a 2xx response.
-    fn bill(&self, reading: &Reading) -> Bill {
-        let bill = reading.bill.with_text(reading.text());
-        let is_pending = reading.error.is_none() && reading.usage.output.is_none();
-        let background = self.request.prompt.filter(|prompt| prompt.is_background && is_pending);
-        let maximum = background.and_then(|prompt| prompt.maximum);
-        maximum.map_or(bill, |maximum| bill.assuming(self.load.input, maximum))
-    }
-
-    fn inexact(&self, reading: &Reading) -> Option<Inexact> {
-        let Usage { input, output } = reading.usage;
-        let estimated = reading.is_finished.then_some(Inexact::Estimated);
-        match self.request.endpoint {
-            Endpoint::Generate => estimated.filter(|_| output.is_none()),
-            Endpoint::Embed => estimated.filter(|_| input.is_none()),
-            Endpoint::Other => input.or(output).is_none().then_some(Inexact::NoTokens),
-            Endpoint::Unmetered => None,
-        }
+    /// Returns true if the response to a prompt has finished without the provider's count.
+    fn lacks_count(&self, reading: &Reading) -> bool {
+        reading.is_finished
+            && match self.request.endpoint {
+                Endpoint::Generate => reading.usage.output.is_none(),
+                Endpoint::Embed => reading.usage.input.is_none(),
+                Endpoint::Other | Endpoint::Unmetered => false,
+            }
     }
 
     /// Returns the tokens that the provider has counted.

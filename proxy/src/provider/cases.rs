@@ -11,15 +11,16 @@ use hyper::header::HeaderName;
 use reqwest::Url;
 use serde_json::{Value, from_value, json};
 
-use super::Provider;
-use super::attempt::{Attempt, End, Feedback};
+use super::attempt::{Attempt, End};
 use super::caps::Caps;
 use super::decode::decompress;
 use super::estimate::Estimates;
-use super::limits::Definition;
+use super::feedback::Feedback;
+use super::limits::{Definition, Limits};
 use super::maximum::reserve;
 use super::request::{Request, Tokens};
 use super::usage::Usage;
+use super::{Provider, stream_usage, work};
 
 static FILE: LazyLock<Value> = LazyLock::new(|| {
     serde_json::from_str(include_str!("../../../sdk/conformance/provider_cases.json")).unwrap()
@@ -48,13 +49,31 @@ fn body(case: &Value, field: &str) -> Vec<u8> {
     parts.map(expand).fold(first, |all, part| all + &part).into_bytes()
 }
 
-fn request(case: &Value, body: &[u8]) -> Request {
+fn url(case: &Value) -> Url {
     let provider = Provider::named(text(case, "provider"));
     let default = format!("/x{}", provider.format().map_or("", |format| &format.generate[0]));
     let host = case["host"].as_str().unwrap_or("127.0.0.1");
     let url = format!("http://{host}{}", case["path"].as_str().unwrap_or(&default));
+    Url::parse(&url).unwrap()
+}
+
+fn request(case: &Value, body: &[u8]) -> Request {
     let is_post = case["method"].as_str().is_none_or(|method| method == "POST");
-    Request::inspect(provider, is_post, &Url::parse(&url).unwrap(), body)
+    Request::inspect(Provider::named(text(case, "provider")), is_post, &url(case), body)
+}
+
+/// Returns the headers of a case, on top of `defaults`.
+fn headers<'a>(
+    case: &'a Value,
+    defaults: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> HeaderMap {
+    let own = case["headers"].as_object().into_iter().flatten();
+    let own = own.map(|(name, value)| (name.as_str(), value.as_str().unwrap()));
+    let mut headers = HeaderMap::new();
+    for (name, value) in defaults.into_iter().chain(own) {
+        headers.insert(name.parse::<HeaderName>().unwrap(), value.parse().unwrap());
+    }
+    headers
 }
 
 fn first_estimate(request: &Request) -> Tokens {
@@ -72,12 +91,7 @@ fn used(Usage { input, output }: Usage) -> Value {
 
 /// Passes the status and the headers of a case to an attempt, on top of `defaults`.
 fn receive(attempt: &mut Attempt, case: &Value, defaults: [&str; 2], estimates: &mut Estimates) {
-    let own = case["headers"].as_object().into_iter().flatten();
-    let own = own.map(|(name, value)| (name.as_str(), value.as_str().unwrap()));
-    let mut headers = HeaderMap::new();
-    for (name, value) in ["content-type", "content-encoding"].into_iter().zip(defaults).chain(own) {
-        headers.insert(name.parse::<HeaderName>().unwrap(), value.parse().unwrap());
-    }
+    let headers = headers(case, ["content-type", "content-encoding"].into_iter().zip(defaults));
     let status = case["status"].as_u64().unwrap_or(200).try_into().unwrap();
     let now = UNIX_EPOCH + Duration::from_secs(FILE["now_unix"].as_u64().unwrap());
     attempt.receive(status, &headers, case["resource"].as_str().unwrap_or("r"), estimates, now);
@@ -125,7 +139,8 @@ fn every_table_has_a_test() {
     tables.sort_unstable();
     assert_eq!(
         tables.join(" "),
-        "bills caps detect endings exchanges maxima requests responses streams too_large usage"
+        "acquires bills caps detect endings exchanges maxima requests responses streams too_large \
+         usage usage_chunks usage_rejections usage_requests"
     );
 }
 
@@ -145,9 +160,11 @@ fn detection_matches_the_shared_cases() {
 fn request_estimates_match_the_shared_cases() {
     for case in cases("requests") {
         let request = request(case, &body(case, "body"));
-        let seen = json!([request.load(first_estimate(&request)), request.model]);
+        let model = request.model.as_deref().or(request.stand_in_model());
+        let seen = json!([request.load(first_estimate(&request)), model]);
         assert_eq!(seen, json!([case["load"], case["model"]]), "{case}");
-        assert_eq!(request.is_model_optional, case["model_optional"] == true, "{case}");
+        let is_optional = request.is_model_optional || model != request.model.as_deref();
+        assert_eq!(is_optional, case["model_optional"] == true, "{case}");
     }
 }
 
@@ -233,15 +250,18 @@ fn endings_match_the_shared_cases() {
     for case in cases("endings").iter().filter(|case| case["given"].is_null()) {
         let lease = case["lease"].as_str().unwrap_or("priced");
         for (step, feedback) in play(case, lease) {
-            let billed = feedback.bill.dimensions().filter(|_| lease == "priced");
-            assert_eq!(
-                json!([billed, feedback.bill.unpriced, feedback.is_estimated]),
-                json!([step["billed"], step["unpriced"], step["estimated"] == true]),
-                "{}: {step}",
-                case["name"]
-            );
+            assert_bill(&feedback, step);
         }
     }
+}
+
+/// Checks the fields of a release that make up its bill.
+fn assert_bill(feedback: &Feedback, case: &Value) {
+    let report = json!(feedback.report(&Limits::new()));
+    for field in ["billed", "estimated_part", "spend"] {
+        assert_eq!(report[field], case[field], "{field}: {case}");
+    }
+    assert_eq!(report["estimated"] == true, case["estimated"] == true, "{case}");
 }
 
 /// Plays and checks the steps of a case, and returns each with its feedback.
@@ -255,13 +275,67 @@ fn play<'a>(case: &'a Value, lease: &str) -> Vec<(&'a Value, Feedback)> {
 
 #[test]
 fn bills_match_the_shared_cases() {
-    for case in cases("bills") {
-        let sent = case["request"].as_str().unwrap_or("{}");
-        let (request, mut estimates) = (request(case, sent.as_bytes()), Estimates::default());
+    for (case, is_priced) in cases("bills").iter().flat_map(|case| [(case, true), (case, false)]) {
+        let sent = if case["request"].is_null() { b"{}".to_vec() } else { body(case, "request") };
+        let (request, mut estimates) = (request(case, &sent), Estimates::default());
         let mut attempt = Attempt::new(request.clone(), first_estimate(&request));
-        let (end, resource) = (respond(&mut attempt, case, &mut estimates), Definition::default());
-        let report = attempt.finish(end, &mut estimates, &resource).report(&resource.limits);
-        assert_eq!(json!(report.billed), case["billed"], "{case}");
+        (attempt.is_priced, attempt.billed_lane) = (is_priced, is_priced.then(|| "default".into()));
+        let end = respond(&mut attempt, case, &mut estimates);
+        let feedback = attempt.finish(end, &mut estimates, &Definition::default());
+        let report = feedback.report(&Limits::new());
+        if is_priced {
+            assert_bill(&feedback, case);
+            assert!(case.get("used").is_none_or(|used| *used == json!(report.used)), "{case}");
+        } else {
+            assert_eq!((report.billed, report.estimated_part, report.spend), (None, None, None));
+        }
+    }
+}
+
+#[test]
+fn earmarks_and_needed_prices_match_the_shared_cases() {
+    for case in cases("acquires").iter().filter(|case| case["given"].is_null()) {
+        let request = request(case, &body(case, "request"));
+        let earmark = work::earmark(&request, first_estimate(&request), &Estimates::default(), "a");
+        let seen = json!([earmark, work::priced_by(&request)]);
+        assert_eq!(seen, json!([case["earmark"], case["priced_by"]]), "{case}");
+    }
+}
+
+#[test]
+fn requests_for_usage_match_the_shared_cases() {
+    for case in cases("usage_requests") {
+        let sent = body(case, "body");
+        let may_ask = stream_usage::may_ask(&request(case, &sent), &url(case), &headers(case, []));
+        let changed = may_ask.then(|| stream_usage::ask(&sent.into(), false)).flatten();
+        let changed =
+            changed.map(|parts| serde_json::from_slice::<Value>(&parts.concat()).unwrap());
+        let options = changed.map(|mut body| body["stream_options"].take());
+        assert_eq!(json!(options), case["stream_options"], "{case}");
+    }
+}
+
+#[test]
+fn hidden_chunks_match_the_shared_cases() {
+    for case in cases("usage_chunks") {
+        let event = format!("id: 1\ndata: {}\n\n", text(case, "event"));
+        let passed = stream_usage::Filter::default().push(event.as_bytes());
+        assert_eq!(passed, if case["hidden"] == true { b"" } else { event.as_bytes() }, "{case}");
+    }
+}
+
+#[test]
+fn rejections_of_the_usage_match_the_shared_cases() {
+    for case in cases("usage_rejections") {
+        let status = from_value(case["status"].clone()).unwrap();
+        for encoding in ["", "gzip"] {
+            let body = encode(encoding, &body(case, "body"));
+            assert_eq!(
+                stream_usage::is_rejection(status, encoding, &body),
+                case["resend"],
+                "{case}"
+            );
+        }
     }
 }
 
@@ -296,9 +370,12 @@ fn run_step(
     let load = estimates.estimate(&request, resource, Instant::now());
     let mut seen = json!({"load": request.load(load)});
 
+    let lane = step["lane"].as_str().unwrap_or("default");
+    seen["earmark"] = json!(work::earmark(&request, load, estimates, lane));
+
     let mut attempt = Attempt::new(request, load);
     attempt.is_priced = lease == "priced";
-    attempt.billed_lane = (lease != "plain").then(|| text(step, "lane").to_owned());
+    attempt.billed_lane = (lease != "plain").then(|| lane.to_owned());
     let end = respond(&mut attempt, step, estimates);
     let early = attempt.early().map(|early| early.used).filter(|used| *used != Usage::UNKNOWN);
     let feedback = attempt.finish(end, estimates, resource);
@@ -310,7 +387,7 @@ fn run_step(
     let counted = feedback.counted.map(|it| json!({"input": it.input, "output": it.output}));
     assert_eq!(json!(counted), step["counted"], "{context}");
     assert_eq!(json!(feedback.counted_window_ms), step["counted_window_ms"], "{context}");
-    for field in ["load", "used"] {
+    for field in ["load", "used", "earmark"] {
         assert_eq!(&seen[field], step.get(field).unwrap_or(&seen[field]), "{context}");
     }
     feedback
@@ -352,6 +429,20 @@ fn usage_is_found_after_a_member_of_any_size() {
     attempt.push(br#"0],"usage":{"prompt_tokens":8,"total_tokens":8}}"#);
     let feedback = attempt.finish(End::Eof, &mut estimates, &Definition::default());
     assert_eq!(used(feedback.used), json!({"input": 8, "output": 0}));
+}
+
+#[test]
+fn a_large_image_does_not_hide_the_bill_of_its_response() {
+    let image = json!({"type": "image_generation_call", "result": "\"x".repeat(2 << 20)});
+    let usage = json!({"input_tokens": 8, "output_tokens": 2});
+    let event = json!({"response": {"output": [image], "usage": usage}});
+    let (case, mut estimates) = (json!({"provider": "openai"}), Estimates::default());
+    let mut attempt = Attempt::new(request(&case, b"{}"), Tokens::default());
+    attempt.is_priced = true;
+    receive(&mut attempt, &case, [STREAM, ""], &mut estimates);
+    attempt.push(format!("data: {event}\n\n").as_bytes());
+    let feedback = attempt.finish(End::Eof, &mut estimates, &Definition::default());
+    assert_bill(&feedback, &json!({"billed": {"input": 8, "output": 2, "image_tool_calls": 1}}));
 }
 
 #[test]

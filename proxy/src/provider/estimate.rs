@@ -5,6 +5,7 @@
 //! correct an underestimate, but an overestimate keeps other requests waiting for as long as its
 //! own request runs.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -41,26 +42,41 @@ impl Class {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct History {
     /// Counted input per thousand measured tokens.
     input_permille: Series,
     output: Series,
 }
 
+impl History {
+    fn new(prompt: Prompt) -> Self {
+        let rules = &DATA.estimate;
+        let permille =
+            if prompt.is_cached { rules.initial_cached_permille } else { rules.initial_permille };
+        Self {
+            input_permille: Series([permille].into()),
+            output: Series([rules.initial_output].into()),
+        }
+    }
+
+    fn add(&mut self, prompt: Prompt, usage: Usage) {
+        let sample_max = DATA.estimate.sample_max;
+        let permille = |input: u64| (1_000 * input.min(sample_max)).checked_div(prompt.measured);
+        if let Some(permille) = usage.input.and_then(permille) {
+            self.input_permille.add(permille);
+        }
+        if let Some(output) = usage.output {
+            self.output.add(output.min(sample_max));
+        }
+    }
+}
+
 /// The latest samples of one quantity.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Series(VecDeque<u64>);
 
 impl Series {
-    fn of_input(prompt: Prompt) -> Self {
-        let rules = &DATA.estimate;
-        Self(
-            [if prompt.is_cached { rules.initial_cached_permille } else { rules.initial_permille }]
-                .into(),
-        )
-    }
-
     fn add(&mut self, sample: u64) {
         if self.0.len() >= DATA.estimate.samples {
             self.0.pop_front();
@@ -79,9 +95,9 @@ impl Series {
 #[derive(Debug, Default)]
 pub struct Estimates {
     classes: BTreeMap<Class, History>,
-    /// The input series of each billed lane, the most recently updated first. They keep one tenant's
+    /// The history of each billed lane, the most recently updated first. They keep one tenant's
     /// long conversations out of another's bill.
-    lanes: VecDeque<((String, Class), Series)>,
+    lanes: VecDeque<((String, Class), History)>,
     /// A response has shown that the server is the provider itself.
     is_identified: bool,
     /// `None` until the headers have shown whether the provider counts the maximum output.
@@ -139,43 +155,35 @@ impl Estimates {
     /// Returns the tokens to report for an unfinished response, of which `text` tokens have passed.
     /// `lane` is present if the lease has spend or budgets.
     pub(super) fn guess(
-        &mut self,
+        &self,
         request: &Request,
         prompt: Prompt,
         lane: Option<&str>,
         text: u64,
     ) -> Tokens {
-        let history = self.history(request, prompt);
-        let (shared, output) = (history.input_permille.level(), history.output.level().max(text));
-        let permille = lane.map_or(shared, |lane| {
-            let key = (lane.to_owned(), Class::of(request, prompt));
-            let own = self.lanes.iter().find(|(each, _)| *each == key);
-            own.map_or_else(|| Series::of_input(prompt).level(), |(_, own)| own.level())
-        });
+        let history = self.history_in(lane, request, prompt);
         Tokens {
-            input: prompt.measured.saturating_mul(permille).div_ceil(1_000),
-            output: output.min(prompt.maximum.unwrap_or(u64::MAX)),
+            input: prompt.measured.saturating_mul(history.input_permille.level()).div_ceil(1_000),
+            output: history.output.level().max(text).min(prompt.maximum.unwrap_or(u64::MAX)),
         }
+    }
+
+    pub(super) fn usual_output(&self, request: &Request, prompt: Prompt, lane: &str) -> u64 {
+        self.history_in(Some(lane), request, prompt).output.level()
     }
 
     /// `lane` is present if the lease has spend or budgets.
     pub(super) fn learn(&mut self, request: &Request, usage: Usage, lane: Option<&str>) {
         let Some(prompt) = request.prompt else { return };
-        let (history, sample_max) = (self.history(request, prompt), DATA.estimate.sample_max);
-        let permille = |input: u64| (1_000 * input.min(sample_max)).checked_div(prompt.measured);
-        if let Some(output) = usage.output {
-            history.output.add(output.min(sample_max));
-        }
-        let Some(permille) = usage.input.and_then(permille) else { return };
-        history.input_permille.add(permille);
+        self.history(request, prompt).add(prompt, usage);
 
-        let Some(lane) = lane else { return };
+        let Some(lane) = lane.filter(|_| usage != Usage::UNKNOWN) else { return };
         let key = (lane.to_owned(), Class::of(request, prompt));
         let at = self.lanes.iter().position(|(each, _)| *each == key);
         let own = at.and_then(|at| self.lanes.remove(at));
-        let mut series = own.map_or_else(|| Series::of_input(prompt), |(_, series)| series);
-        series.add(permille);
-        self.lanes.push_front((key, series));
+        let mut history = own.map_or_else(|| History::new(prompt), |(_, history)| history);
+        history.add(prompt, usage);
+        self.lanes.push_front((key, history));
         self.lanes.truncate(DATA.estimate.lane_series_max);
     }
 
@@ -213,21 +221,36 @@ impl Estimates {
         let Some((rule, prompt)) = request.reservation.zip(request.prompt) else { return 0 };
         let is_assumed = self.has_run_out
             || !rule.doubtful
-            || needs_protection(resource, prompt.maximum.unwrap_or(0));
+            || may_have_small_cap(resource, prompt.maximum.unwrap_or(0));
         let reserves = self.counts_maximum.unwrap_or(is_assumed && self.is_provider(request));
         if reserves { rule.output(prompt) } else { 0 }
     }
 
     fn history(&mut self, request: &Request, prompt: Prompt) -> &mut History {
-        self.classes.entry(Class::of(request, prompt)).or_insert_with(|| History {
-            input_permille: Series::of_input(prompt),
-            output: Series([DATA.estimate.initial_output].into()),
-        })
+        self.classes.entry(Class::of(request, prompt)).or_insert_with(|| History::new(prompt))
+    }
+
+    /// Returns the history of a lane, or without one that of the whole class.
+    fn history_in(
+        &self,
+        lane: Option<&str>,
+        request: &Request,
+        prompt: Prompt,
+    ) -> Cow<'_, History> {
+        let class = Class::of(request, prompt);
+        let known = match lane {
+            Some(lane) => {
+                let own = self.lanes.iter().find(|(key, _)| key.1 == class && key.0 == lane);
+                own.map(|(_, history)| history)
+            }
+            None => self.classes.get(&class),
+        };
+        known.map_or_else(|| Cow::Owned(History::new(prompt)), Cow::Borrowed)
     }
 }
 
-/// Returns true if the resource may have a budget or a cap that its first requests could overrun.
-fn needs_protection(resource: &Definition, maximum: u64) -> bool {
-    let has_budgets = !(resource.budgets.is_empty() && resource.shadow_budgets.is_empty());
-    resource.limits.is_empty() || has_budgets || small_cap(resource, maximum).is_some()
+/// Returns true if the resource may have a cap that its first requests could overrun.
+fn may_have_small_cap(resource: &Definition, maximum: u64) -> bool {
+    let is_unknown = resource.limits.is_empty() && !resource.is_assumed_uncapped;
+    is_unknown || small_cap(resource, maximum).is_some()
 }

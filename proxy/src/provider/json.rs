@@ -21,6 +21,10 @@ pub struct Members {
     depth: usize,
     in_string: bool,
     escaped: bool,
+    /// The position in `text` at which the content of the latest string starts.
+    string_start: usize,
+    /// True while that string is left out because of its size.
+    drops_string: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +38,8 @@ enum State {
 }
 
 impl Members {
-    /// Keeps the members at which `paths` start, unless they exceed `member_bytes_max`.
+    /// Keeps the members at which `paths` start. One that reaches `member_bytes_max` within a string,
+    /// such as an encoded image, has that string empty. Otherwise it is skipped.
     pub fn new(paths: impl Iterator<Item = &'static str>, member_bytes_max: usize) -> Self {
         let mut wanted: Vec<_> = paths.filter_map(|path| path.split('.').next()).collect();
         wanted.sort_unstable();
@@ -49,6 +54,8 @@ impl Members {
             depth: 0,
             in_string: false,
             escaped: false,
+            string_start: 0,
+            drops_string: false,
         }
     }
 
@@ -71,7 +78,7 @@ impl Members {
     pub fn take(&mut self) -> Option<Value> {
         let (found, state) = (std::mem::take(&mut self.found), self.state);
         (self.state, self.text, self.nodes) = (State::Start, Vec::new(), 0);
-        (self.depth, self.in_string, self.escaped) = (0, false, false);
+        (self.depth, self.in_string, self.escaped, self.drops_string) = (0, false, false, false);
         (state == State::Complete).then_some(Value::Object(found))
     }
 
@@ -79,22 +86,29 @@ impl Members {
         if self.in_string {
             self.in_string = self.escaped || byte != b'"';
             self.escaped = !self.escaped && byte == b'\\';
+            self.drops_string &= self.in_string;
         } else {
             match byte {
                 b':' if self.state == State::Key => return self.end_key(),
                 b',' if self.depth == 0 => return self.end_value(State::Key),
                 b'}' if self.depth == 0 => return self.end_value(State::Complete),
-                b'"' => self.in_string = true,
+                b'"' => (self.in_string, self.string_start) = (true, self.text.len() + 1),
                 b'{' | b'[' => (self.depth, self.nodes) = (self.depth + 1, self.nodes + 1),
                 b'}' | b']' => self.depth = self.depth.saturating_sub(1),
                 b',' => self.nodes += 1,
                 _ => {}
             }
         }
-        if self.text.len() >= self.member_bytes_max {
-            (self.state, self.text) = (State::Skip, Vec::new());
-        } else if self.state != State::Skip {
+        if self.state == State::Skip || self.drops_string {
+            return;
+        }
+        if self.text.len() < self.member_bytes_max {
             self.text.push(byte);
+        } else if self.in_string && self.string_start < self.text.len() {
+            self.text.truncate(self.string_start);
+            self.drops_string = true;
+        } else {
+            (self.state, self.text) = (State::Skip, Vec::new());
         }
     }
 

@@ -21,6 +21,9 @@ pub struct Definition {
     pub shadow_budgets: Vec<String>,
     pub prices: BTreeMap<String, u64>,
     pub usage_days: u64,
+    /// True if the resource has not been read, and is taken to have no small cap.
+    #[serde(skip)]
+    pub is_assumed_uncapped: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -26,7 +26,8 @@ const LINE_START_BYTES: usize = 16;
 #[derive(Debug, Default)]
 pub struct Reading {
     pub usage: Usage,
-    pub bill: Bill,
+    /// Complete only for a lease with a spend.
+    pub(super) bill: Bill,
     /// The first error.
     pub error: Option<Value>,
     /// True after the first event.
@@ -64,7 +65,7 @@ impl Reading {
 pub struct Meter(Decoder<Parser>);
 
 impl Meter {
-    /// `reading` is the result before the body. With `is_priced`, unpriced parts are read too.
+    /// `reading` is the result before the body. With `is_priced`, the bill is read too.
     pub fn new(
         request: &Request,
         status: u16,
@@ -75,15 +76,16 @@ impl Meter {
     ) -> Self {
         let format = request.provider.format().filter(|_| framing != Framing::Unknown);
         let text_paths = format.map_or(&[][..], |format| &format.stream_text);
-        let paths =
-            [&DATA.usage.roots[..], &DATA.usage.input_only_roots, &DATA.billing.roots, text_paths];
+        let paths = [&DATA.usage.roots[..], &DATA.usage.input_only_roots, text_paths];
         let last = DATA.usage.last.iter().filter(|_| format.is_some());
-        let unpriced = DATA.billing.unpriced.iter().filter(|_| is_priced).flat_map(|it| &it.paths);
-        let paths = paths.into_iter().flatten().chain(last).chain(unpriced);
+        let billing = is_priced.then(Bill::paths).into_iter().flatten();
+        let paths = paths.into_iter().flatten().chain(last).chain(billing);
         let paths = paths.map(String::as_str).chain(errors::paths());
         let parser = Parser {
             generates: request.endpoint == Endpoint::Generate,
             counts_cached: request.provider.counts_cached,
+            is_priced,
+            is_stream: framing != Framing::Unknown,
             status,
             framing,
             text_paths,
@@ -119,6 +121,8 @@ impl Meter {
 pub enum Framing {
     /// Server-sent events.
     Lines,
+    /// An event on each line.
+    JsonLines,
     /// The binary stream of Bedrock.
     Frames,
     /// JSON that has not begun.
@@ -135,6 +139,8 @@ impl Framing {
     pub fn of(content_type: &str) -> Self {
         if content_type.contains("text/event-stream") {
             Self::Lines
+        } else if DATA.usage.json_lines.iter().any(|kind| content_type.contains(kind)) {
+            Self::JsonLines
         } else if content_type.contains(bedrock::STREAM_TYPE) {
             Self::Frames
         } else {
@@ -146,6 +152,8 @@ impl Framing {
 struct Parser {
     generates: bool,
     counts_cached: bool,
+    is_priced: bool,
+    is_stream: bool,
     status: u16,
     framing: Framing,
     text_paths: &'static [String],
@@ -180,7 +188,7 @@ impl Parser {
                 }
                 bytes
             }
-            Framing::Lines => {
+            Framing::Lines | Framing::JsonLines => {
                 let mut parts = bytes.splitn(2, |byte| matches!(byte, b'\r' | b'\n'));
                 self.continue_line(parts.next().unwrap_or_default());
                 parts.next().inspect(|_| self.end_line()).unwrap_or_default()
@@ -211,6 +219,10 @@ impl Parser {
     }
 
     fn continue_line(&mut self, part: &[u8]) {
+        if self.framing == Framing::JsonLines {
+            self.members.push(part);
+            return;
+        }
         let seen = self.line_start.len();
         self.line_start.extend(part.iter().take(LINE_START_BYTES - seen));
         if self.line_start.starts_with(DATA_FIELD) {
@@ -237,7 +249,9 @@ impl Parser {
             return;
         }
 
-        reading.bill.update(&event, self.generates);
+        if self.is_priced {
+            reading.bill.update(&event, self.generates, !self.is_stream);
+        }
         let usage = Usage::read(&event, self.generates, self.counts_cached);
         reading.usage.input = usage.input.or(reading.usage.input);
         let texts = self.text_paths.iter().flat_map(|path| strings(&event, path));

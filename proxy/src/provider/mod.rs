@@ -4,12 +4,16 @@
 //! ```text
 //!   request.rs   the model and the prompt of a request
 //!   estimate.rs  its load, learned per resource
+//!   work.rs      its cost beyond that load: the earmark, and work that needs a price
+//!   stream_usage.rs  the request for a chat stream's usage
 //!   evidence.rs  whether the provider counts the maximum output
 //!   caps.rs      the largest load that a resource can grant
 //!   attempt.rs   the feedback for one request and its response
+//!   feedback.rs  the report that carries it
 //!   meter.rs     the events of a response body
 //!   usage.rs     the token counts in an event
 //!   bill.rs      the same counts, as the provider bills them
+//!   counters.rs  the further dimensions of a bill, such as searches, and its service tier
 //!   errors.rs    the outcome and the delay of an error
 //!   bedrock.rs   the paths and binary streams of Amazon Bedrock
 //!   quota.rs     rate-limit headers, and the limits that they apply to
@@ -21,10 +25,12 @@ mod bill;
 mod caps;
 #[cfg(test)]
 mod cases;
+mod counters;
 mod decode;
 mod errors;
 pub mod estimate;
 mod evidence;
+pub mod feedback;
 pub mod fuzz;
 mod json;
 pub mod limits;
@@ -32,10 +38,12 @@ pub mod maximum;
 mod meter;
 mod quota;
 pub mod request;
+pub mod stream_usage;
 #[cfg(test)]
 mod sweep;
 mod time;
 mod usage;
+pub mod work;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -58,6 +66,7 @@ struct Data {
     estimate: EstimateRules,
     usage: usage::UsagePaths,
     billing: bill::BillingPaths,
+    stream_usage: stream_usage::Rules,
     formats: BTreeMap<String, Format>,
     plain_error: Value,
     units: BTreeMap<String, quota::Unit>,
@@ -95,6 +104,7 @@ struct EstimateRules {
     lane_series_max: usize,
     sample_max: u64,
     initial_output: u64,
+    earmark_output: u64,
     initial_permille: u64,
     initial_cached_permille: u64,
     early_input_excess: u64,

@@ -10,7 +10,10 @@ use serde_json::Value;
 
 use super::decode::decompress;
 use super::json::{COUNT_MAX, Members, counts, select, strings};
+use super::work::Work;
 use super::{DATA, Format, Provider, after, bedrock, is_within, tokens};
+
+const STREAM_KEY: &str = "stream";
 
 /// The way in which a provider charges the maximum output at one endpoint.
 #[derive(Debug, Deserialize)]
@@ -101,6 +104,13 @@ pub struct Request {
     pub has_unit_load: bool,
     /// True if the request does not count against its model's quotas.
     pub is_limited_separately: bool,
+    /// The size of the body as it is sent, if that is known.
+    pub body_bytes: Option<u64>,
+    /// True if the body asks for a stream.
+    pub(super) is_stream: bool,
+    pub(super) work: Option<&'static Work>,
+    /// The code points of the text to speak, if the request is for speech.
+    pub(super) characters: u64,
     /// Present for [`Endpoint::Generate`] and [`Endpoint::Embed`].
     pub(super) prompt: Option<Prompt>,
     pub(super) reservation: Option<&'static Reservation>,
@@ -121,6 +131,11 @@ impl Request {
         });
         let model = is_post.then(|| find_model(&path, json.as_ref(), body)).flatten();
         let host = url.host_str().unwrap_or_default();
+        let member = |key: &str| json.as_ref().and_then(|json| json.get(key));
+        let is_unbounded = endpoint == Endpoint::Generate
+            && prompt.is_some_and(|prompt| prompt.is_background && prompt.maximum.is_none());
+        let work = Work::at(&path, model.map_or("", |(name, _)| name)).filter(|_| is_post);
+        let speech = work.and_then(|_| member(&DATA.billing.characters)?.as_str());
         Self {
             provider,
             model: model.map(|(name, _)| name.to_owned()),
@@ -131,6 +146,10 @@ impl Request {
                 .limited_separately
                 .iter()
                 .any(|end| path.ends_with(end)),
+            body_bytes: Some(body.len() as u64),
+            is_stream: member(STREAM_KEY) == Some(&Value::Bool(true)),
+            work: work.or(is_unbounded.then_some(Work::UNBOUNDED)),
+            characters: speech.map_or(0, |text| text.chars().count() as u64),
             prompt,
             reservation: provider.reserves.iter().find(|each| path.ends_with(&each.path)),
             is_identified: provider.identity.as_ref().is_none_or(|own| is_within(host, &own.host)),
@@ -155,6 +174,11 @@ impl Request {
         request
     }
 
+    /// Returns the model under which paid work takes its lease if it names none. It is optional.
+    pub fn stand_in_model(&self) -> Option<&'static str> {
+        self.work.map(|_| DATA.billing.unknown_model.as_str())
+    }
+
     /// Returns the load to acquire for an estimate.
     pub fn load(&self, estimate: Tokens) -> Load {
         match (self.has_unit_load, self.prompt) {
@@ -175,9 +199,10 @@ pub fn decoded_path(url: &Url) -> Cow<'_, str> {
 /// Parses the members of a body that matter, if it is a JSON object.
 fn parse(format: Option<&'static Format>, body: &[u8]) -> Option<Value> {
     let lists = format.map(|f| [&f.input, &f.schemas, &f.hidden_input, &f.max_output, &f.choices]);
-    let keys = [&DATA.estimate.cache_key, &DATA.billing.background_key];
+    let keys = [&DATA.estimate.cache_key, &DATA.billing.background_key, &DATA.billing.characters];
     let paths = lists.into_iter().flatten().flatten().chain(keys);
-    let mut members = Members::new(paths.map(String::as_str).chain(["model"]), usize::MAX);
+    let mut members =
+        Members::new(paths.map(String::as_str).chain(["model", STREAM_KEY]), usize::MAX);
     members.push(body);
     members.take()
 }

@@ -21,6 +21,8 @@ pub(super) struct UsagePaths {
     #[serde(rename = "final")]
     pub last: Vec<String>,
     parts: String,
+    /// The content types of the streams that have an event on each line.
+    pub json_lines: Vec<String>,
     pub not_after: Vec<String>,
 }
 
@@ -76,6 +78,6 @@ pub(super) fn read(object: &Value, alternatives: &Alternatives) -> Option<u64> {
     })
 }
 
-fn sum(counts: impl Iterator<Item = u64>) -> u64 {
+pub(super) fn sum(counts: impl Iterator<Item = u64>) -> u64 {
     counts.fold(0, |sum, count| (sum + count).min(COUNT_MAX))
 }

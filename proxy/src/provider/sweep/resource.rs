@@ -8,7 +8,7 @@ use ratequeue_limiter::{Command, LeaseId, Load, ProviderQuota, Release, caps};
 use serde_json::{from_value, json};
 
 use super::harness::group::limit_name;
-use crate::provider::attempt::Feedback;
+use crate::provider::feedback::Feedback;
 use crate::provider::limits::Definition;
 
 /// Builds a definition with these quotas of requests and tokens. Infinity means an open quota.

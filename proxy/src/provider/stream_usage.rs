@@ -1,4 +1,4 @@
-//! `--stream-usage`: asks an OpenAI-style chat stream for its usage, and hides the extra chunk.
+//! Asks an OpenAI-style chat stream for its usage, and hides the extra chunk.
 //!
 //! That chunk has no choices, which breaks a program that reads `choices[0]` of every chunk. All
 //! other bytes of the request and the response stay as they are.
@@ -6,20 +6,59 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use hyper::HeaderMap;
+use reqwest::Url;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-/// The end of the paths whose requests are changed.
-pub const PATH: &str = "/chat/completions";
+use super::decode::Decoder;
+use super::request::{Request, decoded_path};
+use super::{DATA, after, header, is_within};
+
 /// Bounds `stream_options`, and the part of an event that is held back.
 const BYTES_MAX: usize = 64 << 10;
 
-/// Returns the body with `include_usage`, if it requests a stream without its usage.
-pub fn ask(body: &[u8]) -> Option<Bytes> {
+#[derive(Debug, Deserialize)]
+pub(super) struct Rules {
+    format: String,
+    path: String,
+    /// These report the usage without being asked.
+    except_hosts: Vec<String>,
+    signed_headers: Vec<String>,
+    signed_text: String,
+    statuses: Vec<u16>,
+    contains: Vec<String>,
+    error_bytes: usize,
+}
+
+/// A changed body. Its first and last part share the memory of the original.
+pub type Parts = [Bytes; 3];
+
+/// Returns true for a chat stream whose body may be changed.
+pub fn may_ask(request: &Request, url: &Url, headers: &HeaderMap) -> bool {
+    let (rules, host) = (&DATA.stream_usage, url.host_str().unwrap_or_default());
+    let encoding = header(headers, "content-encoding");
+    request.is_stream
+        && request.provider.format.as_ref() == Some(&rules.format)
+        && decoded_path(url).ends_with(&rules.path)
+        && !rules.except_hosts.iter().any(|domain| is_within(host, domain))
+        && (encoding.is_empty() || encoding.eq_ignore_ascii_case("identity"))
+        && !is_signed(url, headers)
+}
+
+fn is_signed(url: &Url, headers: &HeaderMap) -> bool {
+    let Rules { signed_headers, signed_text, .. } = &DATA.stream_usage;
+    let texts = [header(headers, "authorization"), url.query().unwrap_or_default()];
+    headers.keys().any(|name| signed_headers.iter().any(|part| name.as_str().contains(part)))
+        || texts.iter().any(|text| text.to_ascii_lowercase().contains(signed_text))
+}
+
+/// Returns the body of a stream with `include_usage`, unless the request has decided that itself.
+/// With `is_forced`, its `false` is replaced too.
+pub fn ask(body: &Bytes, is_forced: bool) -> Option<Parts> {
     #[derive(Deserialize)]
     struct Chat<'a> {
-        stream: bool,
         #[serde(default, borrow, deserialize_with = "even_null")]
         stream_options: Option<&'a RawValue>,
     }
@@ -27,23 +66,39 @@ pub fn ask(body: &[u8]) -> Option<Bytes> {
         Deserialize::deserialize(value).map(Some)
     }
 
-    let members = body.trim_ascii_end().strip_suffix(b"}")?;
-    let chat = serde_json::from_slice::<Chat<'_>>(body).ok().filter(|chat| chat.stream)?;
+    let end = body.trim_ascii_end().strip_suffix(b"}")?.len();
+    let chat = serde_json::from_slice::<Chat<'_>>(body).ok()?;
     let Some(old) = chat.stream_options.map(RawValue::get) else {
-        return Some([members, br#","stream_options":{"include_usage":true}}"#].concat().into());
+        let member = Bytes::from_static(br#","stream_options":{"include_usage":true}"#);
+        return Some([body.slice(..end), member, body.slice(end..)]);
     };
     if old.len() > BYTES_MAX {
         return None;
     }
     let options: Option<BTreeMap<String, &RawValue>> = serde_json::from_str(old).ok()?;
     let mut options = options.unwrap_or_default();
-    let asked = options.insert("include_usage".to_owned(), RawValue::TRUE);
-    if !matches!(asked.map(RawValue::get), None | Some("false" | "null")) {
+    let asked = options.insert("include_usage".to_owned(), RawValue::TRUE).map(RawValue::get);
+    if !matches!((asked, is_forced), (None | Some("null"), _) | (Some("false"), true)) {
         return None;
     }
     // `old` borrows from the body.
-    let (before, rest) = body.split_at_checked(old.as_ptr().addr() - body.as_ptr().addr())?;
-    Some([before, &serde_json::to_vec(&options).ok()?, rest.get(old.len()..)?].concat().into())
+    let start = old.as_ptr().addr() - body.as_ptr().addr();
+    let new = serde_json::to_vec(&options).ok()?.into();
+    Some([body.slice(..start), new, body.slice(start + old.len()..)])
+}
+
+/// Returns how many bytes of a response's body [`is_rejection`] needs.
+pub fn error_bytes(status: u16) -> usize {
+    let rules = &DATA.stream_usage;
+    if rules.statuses.contains(&status) { rules.error_bytes } else { 0 }
+}
+
+/// Returns true if a response blames the request for the usage.
+pub fn is_rejection(status: u16, encoding: &str, body: &[u8]) -> bool {
+    // A full buffer takes what fits, and then stops the decoder.
+    let mut start = vec![0; error_bytes(status)];
+    Decoder::new(encoding, usize::MAX, start.as_mut_slice()).push(body);
+    DATA.stream_usage.contains.iter().any(|text| after(&start, text.as_bytes()).is_some())
 }
 
 /// Removes the usage chunk from server-sent events. Each event passes once it is complete.
@@ -87,7 +142,7 @@ fn is_usage(line: &[u8]) -> bool {
     struct Chunk {
         #[serde(rename = "choices")]
         _choices: Option<[IgnoredAny; 0]>,
-        usage: Option<IgnoredAny>,
+        usage: Option<BTreeMap<String, IgnoredAny>>,
         error: Option<IgnoredAny>,
     }
     let chunk = line.strip_prefix(b"data:").map(serde_json::from_slice);
@@ -103,15 +158,22 @@ mod tests {
         let body =
             |options: &str| format!(r#"{{"z": 1.0, "a": "\ud83d", "stream": true{options}}}"#);
         let with = |options: &str| body(&format!(r#","stream_options":{options}"#));
-        let asked = with(r#"{"include_usage":true}"#);
-        for sent in [body(""), with("null"), with("{ }"), with(r#"{"include_usage": false}"#)] {
-            assert_eq!(ask(sent.as_bytes()).unwrap(), asked);
+        let changed = |sent: &str, is_forced| {
+            let parts = ask(&Bytes::from(sent.to_owned()), is_forced)?;
+            Some(String::from_utf8(parts.concat()).unwrap())
+        };
+        let (asked, declined) =
+            (with(r#"{"include_usage":true}"#), with(r#"{"include_usage": false}"#));
+        for sent in [body(""), with("null"), with("{ }")] {
+            assert_eq!(changed(&sent, false).unwrap(), asked);
         }
         let kept = with(r#"{"include_usage":true,"x":1e3}"#);
-        assert_eq!(ask(with(r#"{"x":1e3}"#).as_bytes()).unwrap(), kept);
+        assert_eq!(changed(&with(r#"{"x":1e3}"#), false).unwrap(), kept);
 
-        for sent in [&asked, &with("7"), r#"{"stream":false}"#, "{}", "[true]", "}", ""] {
-            assert_eq!(ask(sent.as_bytes()), None, "{sent}");
+        assert_eq!(changed(&declined, false), None);
+        assert_eq!(changed(&declined, true).unwrap(), asked);
+        for sent in [&asked, &with("7"), "[true]", "}", ""] {
+            assert_eq!(changed(sent, true), None, "{sent}");
         }
     }
 

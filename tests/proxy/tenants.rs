@@ -1,0 +1,90 @@
+//! A request without its tenant, and one that a client's own lease has paid for.
+
+use reqwest::RequestBuilder;
+use serde_json::{Value, json};
+
+use super::budgets::{spent, start_with_budget};
+use super::setup::{DEAD_URL, ProxyProcess, Setup, USAGE, assert_rejected, send};
+
+/// Asserts that the proxy rejects a request for the lack of `field`, and names the remedy.
+async fn assert_missing(request: RequestBuilder, field: &str, remedy: &str) {
+    let response = send(request).await.unwrap();
+    assert_eq!(response.status(), 400);
+    assert_eq!(response.headers()["ratequeue-missing"], field);
+    assert_eq!(response.headers()["ratequeue-proxy"], "1");
+    let text = response.text().await.unwrap();
+    assert!(text.contains(remedy), "{text}");
+}
+
+#[tokio::test]
+async fn a_budget_needs_its_lane_and_its_metadata() {
+    let setup = Setup::start(&["--on-unavailable", "allow"]).await;
+    let cap = json!({"kind": "rate", "quota": 1_000, "window_ms": 3_600_000});
+    setup.node.client.create("member:default:ann", json!({"cap": cap})).await;
+    setup.patch(json!({"budgets": ["member:{lane}:{metadata.user}"]})).await;
+    let in_lane = || setup.proxy.chat().header("RateQueue-Lane", "default");
+
+    assert_missing(setup.proxy.chat(), "lane", "RateQueue-Lane").await;
+    assert_missing(in_lane(), "metadata.user", "RateQueue-Metadata").await;
+    setup.load_of("m", in_lane().header("RateQueue-Metadata", "user=ann"), "", USAGE).await;
+    assert_eq!(setup.node.client.stats("member:default:ann").await["limits"]["cap"]["used"], 42);
+}
+
+#[tokio::test]
+async fn a_resource_name_needs_the_lane_only_of_a_request_that_takes_a_lease() {
+    let setup = Setup::start(&[]).await;
+    let (node, upstream) = (setup.node.url(), &setup.upstream);
+    let proxy = ProxyProcess::start(&node, &upstream.url, "{lane}/{model}", &[]).await;
+    assert_missing(proxy.chat(), "lane", "{lane=default}").await;
+    setup.load_of("m", proxy.chat().header("RateQueue-Lane", "llm"), "", USAGE).await;
+
+    let response = send(proxy.get("/v1/models"));
+    upstream.next().await.1.respond(200, "", "{}").await;
+    assert_eq!(response.await.unwrap().headers()["ratequeue-proxy"], "1");
+
+    // With fallbacks, that request takes a lease too.
+    let proxy = ProxyProcess::start(&node, &upstream.url, "{lane=llm}/{model=m}", &[]).await;
+    assert_eq!(setup.load_of("m", proxy.get("/v1/models"), "", "{}").await, 1);
+}
+
+/// Sends a chat request that is served. Returns the response's `RateQueue-Paid`.
+async fn paid_in_response(setup: &Setup, request: RequestBuilder) -> Option<Value> {
+    let response = send(request.header("RateQueue-Future", "1"));
+    let (forwarded, peer) = setup.upstream.next().await;
+    assert!(!forwarded.contains("ratequeue"), "{forwarded}");
+    peer.respond(200, "", USAGE).await;
+    let response = response.await.unwrap();
+    let paid = response.headers().get("ratequeue-paid").cloned();
+    response.text().await.unwrap();
+    Some(serde_json::from_slice(paid?.as_bytes()).unwrap())
+}
+
+#[tokio::test]
+async fn either_the_proxy_or_its_client_pays() {
+    let setup = start_with_budget(1_000_000, &[]).await;
+    let paid = |proxy: &ProxyProcess, budgets| proxy.chat().header("RateQueue-Paid", budgets);
+    let (budgets, own) = (r#"["user:default"]"#, Some(json!(["user:default"])));
+
+    assert_eq!(paid_in_response(&setup, paid(&setup.proxy, budgets)).await, None);
+    assert_eq!([spent(&setup).await, setup.tokens_used().await], [0, 42]);
+    assert_eq!(paid_in_response(&setup, setup.proxy.chat()).await, own);
+    assert_eq!(spent(&setup).await, 330);
+    for invalid in ["user:default", "[1]", r#"["not a name"]"#] {
+        assert_rejected(paid(&setup.proxy, invalid), 400, "bad-request", false).await;
+    }
+
+    let (node, flags) = (setup.node.url(), ["--ignore-headers"]);
+    let wary = ProxyProcess::start(&node, &setup.upstream.url, "llm/m", &flags).await;
+    assert_eq!(paid_in_response(&setup, paid(&wary, budgets)).await, own);
+    assert_eq!(spent(&setup).await, 660);
+
+    // The proxy's lease also settles a request that the upstream never responds to.
+    let unconnected = ProxyProcess::start(&node, DEAD_URL, "llm/m", &[]).await;
+    assert_eq!(send(unconnected.chat()).await.unwrap().headers()["ratequeue-paid"], budgets);
+}
+
+#[tokio::test]
+async fn a_lease_without_a_spend_leaves_the_bill_to_the_client() {
+    let setup = Setup::start(&[]).await;
+    assert_eq!(paid_in_response(&setup, setup.proxy.chat()).await, None);
+}
