@@ -6,6 +6,7 @@ from pathlib import Path
 import provider
 import pytest
 import readme
+from manual import local_blocks
 from ratequeue.testing import Node, find_binary
 
 
@@ -55,3 +56,14 @@ def shell(binary, node, account, tmp_path):
     shell = readme.Shell(tmp_path, env, tmp_path)
     yield shell
     shell.stop()
+
+
+@pytest.fixture
+def example(node, account, free_port):
+    """Returns a function that finds the only block of a page that contains a text."""
+
+    def find(page, text):
+        [block] = [block for block in local_blocks(page, node, account, free_port) if text in block.text]
+        return block
+
+    return find

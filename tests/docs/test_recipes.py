@@ -12,17 +12,6 @@ pytestmark = pytest.mark.slow
 RECIPES = "docs/recipes.md"
 
 
-@pytest.fixture
-def example(node, account, free_port):
-    """Returns a function that finds the only block of a page that contains a text."""
-
-    def find(page, text):
-        [block] = [block for block in local_blocks(page, node, account, free_port) if text in block.text]
-        return block
-
-    return find
-
-
 def sh(shell, command):
     return shell.run(readme.Block(0, "sh", command))
 
@@ -75,7 +64,7 @@ def test_a_ceiling_and_a_spending_cap_survive_a_restart_of_every_program(node, a
         if block.kind in ("sh", "python"):
             shell.run(block)
     sh(shell, "ratequeue template create caps --match 'cap:*' --spend 1/month")
-    sh(shell, "ratequeue template set openai --price input=10,output=10,cache_read=10 --budget 'cap:{lane}'")
+    sh(shell, "ratequeue template set openai --price input=10,output=10,cache_read=10 --budget 'cap:{lane=default}'")
     sh(shell, "ratequeue resource set cap:small --spend 0.001/month --create")
     for block in blocks:
         if block.kind == "python":
