@@ -37,6 +37,18 @@ assert.equal(await (await rq.fetch("{model}", { provider: "openai", fetch: send 
 await rq.acquire(name, { load: 0 }, () => {});
 assert.equal((await rq.resources.stats(name)).limits.tokens.used, 21);
 
+// A request fails in the block of a priced lease, and only there. `await using` reads the method that disposes.
+await rq.resources.patch(name, { limits: { slots: { quota: 2 } }, prices: { one: "1.00" } });
+const status = async () => (await rq.fetch(name, { fetch: async () => new Response() })(provider)).status;
+const block = async () => {
+  const held = await rq.acquire(name);
+  const dispose = held[Symbol.asyncDispose].bind(held);
+  return [await status(), dispose];
+};
+const [inside, dispose] = await block();
+assert.deepEqual([inside, await status()], [400, 200]);
+await dispose();
+
 const down = new RateQueue({ url: "https://127.0.0.1:1" });
 await assert.rejects(down.tryAcquire(name), { name: "Unavailable", noEffect: true });
 // The process must exit without close().
