@@ -17,7 +17,7 @@ import { Endpoint, type Model } from "./providers/request.js";
 import { withUsage } from "./providers/stream-usage.js";
 import { isProxy } from "./proxies.js";
 import { rejection } from "./rejection.js";
-import { headersOf, type Outgoing, requestIn, Sender, withContent } from "./sender.js";
+import { headersOf, methodOf, type Outgoing, requestIn, Sender, withContent } from "./sender.js";
 import { isResourceName } from "./validate.js";
 
 /** The checked arguments of one `rq.fetch`, or of one URL of `rq.install`. */
@@ -50,7 +50,7 @@ export class LimitedRequest {
     private readonly outgoing: Outgoing,
   ) {
     const { input, init, url } = outgoing;
-    this.#method = (init.method ?? requestIn(input)?.method ?? "GET").toUpperCase();
+    this.#method = methodOf(input, init);
     this.#signal = init.signal ?? requestIn(input)?.signal;
     this.#headers = headersOf(input, init);
     this.#controls = takeControls(this.#headers);

@@ -2,9 +2,11 @@
 
 import type { Fetch } from "./fetch.js";
 import { mayReachLayer, urlOf } from "./install.js";
-import { type Marks, paidBy, sendMarked, track } from "./marks.js";
+import { type Marks, type OuterLease, paidBy, sendMarked, track } from "./marks.js";
+import { discardBody } from "./pass-through.js";
 import { type Content, isStream } from "./providers/body.js";
 import { sendPastProxy } from "./proxies.js";
+import { isRedirect, redirected } from "./redirects.js";
 import type { Settings } from "./settings.js";
 import type { RequestOptions } from "./types.js";
 
@@ -41,23 +43,54 @@ export class Sender {
   }
 
   /** `lease` is that of the sending layer. */
-  send(
-    { input, init, url, content }: Outgoing,
-    lease?: { resource: string; paid: readonly string[] | undefined },
-  ): Promise<Response> {
-    const { next, options } = this;
+  send(outgoing: Outgoing, lease?: Omit<OuterLease, "nodes">): Promise<Response> {
     const leases = [...this.marks.leases, ...(lease ? [{ ...lease, nodes: this.settings.urls }] : [])];
-    const marks = { ...this.marks, leases };
+    return this.#sendHop(outgoing, { ...this.marks, leases }, 0);
+  }
+
+  /** `redirects` is the number that this object has followed so far. */
+  #sendHop(outgoing: Outgoing, marks: Marks, redirects: number): Promise<Response> {
+    const { input, init, url, content } = outgoing;
     const request = requestIn(input);
     // The body of a `Request` can be sent only once.
     const body = init.body ?? (request?.body ? content : undefined);
-    const send = (added?: Record<string, string>) => {
-      const sent = added ? { ...withHeaders(input, init, added), ...(body && { body }) } : init;
-      const start = () => sendMarked(next, input, sent, marks);
-      return mayReachLayer(next, input) ? track(new URL(urlOf(input)).href, marks, start) : start();
-    };
     const isRepeatable = body ? !isStream(body) : !request?.body;
-    return sendPastProxy({ origin: url.origin, options, paid: paidBy(leases), isRepeatable, send });
+    const send = (added?: Record<string, string>) =>
+      added && Object.keys(added).length > 0
+        ? this.#sendToProxy({ input, init: { ...init, ...(body && { body }) }, url }, added, marks, redirects)
+        : this.#pass(input, init, marks);
+    const paid = paidBy(marks.leases);
+    return sendPastProxy({ origin: url.origin, options: this.options, paid, isRepeatable, send });
+  }
+
+  /** Sends a request with headers that must not follow a redirect to another origin. */
+  async #sendToProxy(
+    { input, init, url }: Outgoing,
+    added: Record<string, string>,
+    marks: Marks,
+    redirects: number,
+  ): Promise<Response> {
+    const request = requestIn(input);
+    const sent = withHeaders(input, init, added);
+    if ((init.redirect ?? request?.redirect ?? "follow") !== "follow") return this.#pass(input, sent, marks);
+    const spare = !init.body && request?.body ? request.clone() : undefined;
+    const response = await this.#pass(input, { ...sent, redirect: "manual" }, marks);
+    if (!isRedirect(response)) return response;
+    discardBody(response);
+
+    const method = methodOf(input, init);
+    const body = init.body ?? (await spare?.arrayBuffer()) ?? null;
+    const next = redirected({ url, method, headers: headersOf(input, init), body }, response, redirects);
+    const { url: to, ...fields } = next;
+    const signal = init.signal ?? request?.signal ?? null;
+    const hop = { input: to.href, init: { ...init, ...fields, signal }, url: to };
+    const last = await this.#sendHop(hop, marks, redirects + 1);
+    return Object.defineProperty(last, "redirected", { value: true, configurable: true });
+  }
+
+  #pass(input: Outgoing["input"], init: RequestInit, marks: Marks): Promise<Response> {
+    const start = () => sendMarked(this.next, input, init, marks);
+    return mayReachLayer(this.next, input) ? track(new URL(urlOf(input)).href, marks, start) : start();
   }
 }
 
@@ -72,6 +105,10 @@ export function withContent({ input, init, url }: Outgoing, content: Content): O
 
 export function requestIn(input: Outgoing["input"]): Request | undefined {
   return typeof input === "object" && "url" in input ? input : undefined;
+}
+
+export function methodOf(input: Outgoing["input"], init: RequestInit): string {
+  return (init.method ?? requestIn(input)?.method ?? "GET").toUpperCase();
 }
 
 /** Returns a copy of a request's headers. */

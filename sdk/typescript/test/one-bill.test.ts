@@ -1,8 +1,9 @@
 /** A request that passes several layers, the proxy or an acquire is billed once. */
 
 import assert from "node:assert/strict";
+import { text } from "node:stream/consumers";
 import { type TestContext, test } from "node:test";
-import { BINARY, start, startNode, until, usedWhenIdle } from "./harness.js";
+import { BINARY, serve, start, startNode, until, usedWhenIdle } from "./harness.js";
 import { CHAT, ONE_CALL, openShop, outcome, post } from "./shop.js";
 
 const node = await startNode();
@@ -22,6 +23,22 @@ async function withInner(t: TestContext) {
   return { ...shop, inner, spendByResource };
 }
 
+function startProxy(upstream: string, resource: string): Promise<string> {
+  const flags = [
+    "--listen",
+    "127.0.0.1:0",
+    "--upstream",
+    upstream,
+    "--resource",
+    resource,
+    "--url",
+    node.url,
+  ];
+  const { output } = start(BINARY, ["proxy", ...flags]);
+  const urls = () => output().match(/http:\/\/127\.0\.0\.1:\d+(?=\D)/g);
+  return until(() => urls()?.find((each) => ![upstream, node.url].includes(each)));
+}
+
 test("only the outermost priced lease is billed, and an inner one has its tenant", async (t) => {
   const { rq, name, inner, url, spent, spendByResource } = await withInner(t);
   using _ = rq.install({ [url]: inner });
@@ -37,18 +54,42 @@ test("only the outermost priced lease is billed, and an inner one has its tenant
 
 test("the proxy learns the tenant, and the request is billed once", async (t) => {
   const { rq, name, inner, url, provider, spent, spendByResource } = await withInner(t);
-  const flags = ["--listen", "127.0.0.1:0", "--upstream", url, "--resource", inner, "--url", node.url];
-  const { output } = start(BINARY, ["proxy", ...flags]);
-  const proxy = await until(() =>
-    output()
-      .match(/http:\/\/127\.0\.0\.1:\d+(?=\D)/g)
-      ?.find((each) => ![url, node.url].includes(each)),
-  );
+  const proxy = await startProxy(url, inner);
   for (const _ of [1, 2]) assert.equal(await outcome(rq.fetch(name, { lane })(proxy + CHAT, post())), "200");
   assert.deepEqual(await spendByResource(), { [`${name} acme`]: 2 * ONE_CALL, [`${inner} acme`]: 0 });
   assert.deepEqual([await spent(), await spent("all")], [2 * ONE_CALL, 2 * ONE_CALL]);
   assert.equal(provider.requests.length, 2);
   assert.doesNotMatch(provider.requests.flatMap(({ headers }) => Object.keys(headers)).join(), /ratequeue/);
+});
+
+test("a redirect behind the proxy is followed as usual, but without the tenant's headers", async (t) => {
+  const { rq, name, inner, url, provider } = await withInner(t);
+  for (const each of [name, inner]) await rq.resources.patch(each, { prices: { load: 0 } });
+  const proxy = await startProxy(url, inner);
+  const elsewhere = await serve(t, async (request, response) => {
+    const names = Object.keys(request.headers).filter((each) =>
+      /^(ratequeue|auth|content-type|x-)/.test(each),
+    );
+    response.end(JSON.stringify([request.method, names.sort(), await text(request)]));
+  });
+  const init = { method: "POST", headers: { authorization: "Bearer test", "x-own": "1" }, body: "upload" };
+  const seen = async (status: number, send: () => Promise<Response>) => {
+    const locations = [`${url}/again`, `${elsewhere}/end`];
+    provider.respond = (response) => response.writeHead(status, { location: locations.shift() }).end();
+    const response = await send();
+    return [response.redirected, response.url, await response.json()];
+  };
+  const limited = rq.fetch(name, { lane, metadata: { user: "ann" } });
+  await outcome(limited(proxy));
+  for (const status of [302, 303, 307]) {
+    const direct = await seen(status, () => fetch(url, init));
+    assert.deepEqual(await seen(status, () => limited(proxy, init)), direct);
+    assert.deepEqual(await seen(status, () => limited(new Request(proxy, init))), direct);
+  }
+
+  provider.respond = (response) => response.writeHead(302, { location: `${url}/loop` }).end();
+  assert.equal(await outcome(limited(proxy, { redirect: "manual" })), "302");
+  await assert.rejects(limited(proxy), /too many redirects/);
 });
 
 test("a request inside an acquire of its own priced resource fails", async (t) => {
