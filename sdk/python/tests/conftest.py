@@ -13,6 +13,7 @@ from typing import Any, Callable, cast
 import process_state
 import provider
 import pytest
+from budgets import PricedSetup
 from cluster import Cluster
 from nodes import AuthNode, TlsNode, with_auth, with_tls
 from setups import NewSetup, Setup
@@ -81,6 +82,11 @@ def mock() -> Iterator[str]:
 @pytest.fixture
 def setup(mock: str, client: ratequeue.Client) -> NewSetup:
     return lambda **settings: Setup(mock, client, **settings)
+
+
+@pytest.fixture
+def priced(mock: str, client: ratequeue.Client) -> Callable[..., PricedSetup]:
+    return lambda **settings: PricedSetup(mock, client, **settings)
 
 
 @pytest.fixture

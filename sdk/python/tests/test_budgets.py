@@ -10,6 +10,7 @@ import celery
 import httpx
 import openai
 import pytest
+from budgets import CACHED, CAP, LOAD, ONE_CALL, PRICES, spent
 from cluster import nowhere
 from gateway import gateway, problem
 from test_wrap import CHAT, PATH, SDKS, chat, done, drain, each_library, each_sdk
@@ -19,35 +20,7 @@ from ratequeue._core import admin
 from ratequeue.aio import AsyncClient
 from ratequeue.celery import RateQueueTask
 
-PRICES = {"input": 2_500_000, "output": 10_000_000, "cache_read": 1_250_000}
-ONE_CALL = 225
-"""The price of 10 input and 20 output tokens."""
-LOAD = {"input": 1000, "output": 500}
 BILLED = {"input": 200, "cache_read": 800, "output": 100}
-CACHED = {"usage": {"prompt_tokens": 1000, "completion_tokens": 100, "prompt_tokens_details": {"cached_tokens": 800}}}
-CAP = 100_000
-
-
-@pytest.fixture
-def priced(setup, client):
-    """Returns a setup whose resource has prices, and a budget for each user."""
-
-    def priced(**settings):
-        s = setup(**settings)
-        s.prefix = s.name.replace("/m", ":")
-        s.budget = s.prefix + "default"
-        limits = {"cap": {"kind": "rate", "quota": CAP, "window_ms": 86_400_000, "cost": "spend"}}
-        client.templates.put(s.prefix[:-1], {"limits": limits}, match=s.prefix + "*")
-        client.resources.patch(
-            s.name, {"prices": PRICES, "budgets": [s.prefix + "{metadata.user=default}"], "usage_days": 2}
-        )
-        return s
-
-    return priced
-
-
-def spent(s, user="default"):
-    return s.client.resources.usage(s.prefix + user)["limits"]["cap"]["used"]
 
 
 def exhaust(s, user="default"):
@@ -397,3 +370,56 @@ def test_a_load_for_prompts_is_not_the_price_of_other_requests(priced):
             s.charged()
             assert spent(s) == total, path
     assert [row["used"] for row in s.client.daily_usage(prefix=s.name)] == [940 + 2 * 1500]
+
+
+def test_the_stats_of_a_template_are_filtered_and_paged(priced, client, monkeypatch):
+    monkeypatch.setattr(admin, "PAGE_SIZE", 2)
+    s = priced()
+    for percent in (79, 80, 85, 90, 100):
+        client.resources.set_usage(f"{s.prefix}{percent}", {"cap": CAP * percent // 100})
+    for percent in (79, 80, 85):
+        client.resources.pause(f"{s.prefix}{percent}")
+
+    def names(entries):
+        return [int(entry["name"].removeprefix(s.prefix)) for entry in entries]
+
+    stats = client.templates.stats(s.prefix[:-1], min_utilization=0.8)
+    assert (names(stats["fullest"]), sorted(names(stats["paused"]))) == ([100, 90, 85, 80], [79, 80, 85])
+    assert names(client.templates.stats(s.prefix[:-1])["fullest"]) == [100, 90, 85, 80, 79]
+    for invalid in (80, -0.1, "0.8"):
+        with pytest.raises(ratequeue.ConfigurationError, match="min_utilization"):
+            client.templates.stats(s.prefix[:-1], invalid)
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "price", "spend"),
+    [
+        ("/v1/audio/speech", {"model": "m", "input": "Grüße"}, "characters", 50),
+        ("/v1/audio/transcriptions", {"model": "m"}, "seconds", 610),
+        ("/v1/batches", {"model": "m"}, "one", 10),
+    ],
+)
+def test_paid_work_needs_its_price(path, body, price, spend, priced, client):
+    s = priced(script=[{"status": 200, "body": {"usage": {"type": "duration", "seconds": 60.5}}}] * 2)
+    with s.wrap(httpx.Client(), provider="openai") as http:
+        with pytest.raises(ratequeue.ConfigurationError, match=price):
+            http.post(s.url + path, json=body)
+        assert s.account.counts()["requests"] == 0
+        for amount in (0, "10.00"):
+            client.resources.patch(s.name, {"prices": {price: amount}})
+            http.post(s.url + path, json=body)
+    [row] = client.daily_usage(prefix=s.name)
+    assert (spent(s), row["estimated_spend"], row["leases"]) == (spend, 0, 2)
+
+
+def test_a_background_response_needs_a_maximum(priced):
+    s = priced()
+    with s.wrap(httpx.Client()) as http, pytest.raises(ratequeue.ConfigurationError, match="max_output_tokens"):
+        http.post(s.url + "/v1/responses", json={"model": "m", "background": True})
+    assert s.account.counts()["requests"] == 0
+
+
+def test_report_from_bills_the_length_of_a_transcription(make, client):
+    with client.acquire(make(prices={"seconds": "100.00"}), {"seconds": 60}) as lease:
+        lease.report_from({"usage": {"type": "duration", "seconds": 600}})
+    assert lease.spend == 60_000

@@ -203,6 +203,7 @@ def arguments(call: dict[str, Any], seen: Seen) -> dict[str, Any]:
     for name, argument in (
         ("load", "load"),
         ("priority", "priority"),
+        ("lane", "lane"),
         ("key", "idempotency_key"),
         ("metadata", "metadata"),
     ):

@@ -210,8 +210,8 @@ def test_aiohttp_bills_no_request_that_was_waiting_for_a_connection(priced):
 
     with s.install():
         asyncio.run(run())
-    # The timeout is a failed connection, which costs only the fee.
-    assert bill(s) == (GUESSED[0] + FEE, 1)
+    # The timeout is a failed connection, which costs no fee either.
+    assert bill(s) == GUESSED
 
 
 def test_a_grant_that_the_exit_has_abandoned_is_not_entered(priced, gate):
@@ -299,7 +299,7 @@ def test_an_exit_during_an_outage_logs_every_report(priced, gate):
 
 def test_one_hour_cache_writes_have_their_price(priced):
     s = priced()
-    s.client.resources.patch(s.name, {"prices": {"cache_write_1h": 2 * 10**6}})
+    s.client.resources.patch(s.name, {"prices": {"cache_write": 10**6, "cache_write_1h": 2 * 10**6}})
     writes = {"cache_creation_input_tokens": 50, "cache_creation": {"ephemeral_1h_input_tokens": 30}}
     with s.client.acquire(s.name, LOAD) as lease:
         lease.report_from({"usage": {"input_tokens": 0, "output_tokens": 0, **writes}})
@@ -314,13 +314,14 @@ def test_one_hour_cache_writes_have_their_price(priced):
         ([{"message": {"usage": {"input_tokens": 7}}}, {"delta": {"text": "abcd" * 9}}], 1),
     ],
 )
-def test_report_from_marks_an_estimate(events, estimated, priced, caplog):
+def test_report_from_marks_an_estimate(events, estimated, priced):
     s = priced()
     with s.client.acquire(s.name, LOAD) as lease:
         for event in events:
             lease.report_from(event)
     assert bill(s) == (FEE + 97, estimated)
-    assert caplog.text.count("a service tier") == ("service_tier" in events[0])
+    [row] = s.client.daily_usage(prefix=s.name)
+    assert row.get("unpriced") == (["flex_input", "flex_output"] if "service_tier" in events[0] else None)
 
 
 def test_a_budget_of_tokens_warns_about_a_stream_without_usage(setup, make, caplog):
@@ -329,5 +330,5 @@ def test_a_budget_of_tokens_warns_about_a_stream_without_usage(setup, make, capl
     s.client.resources.patch(s.name, {"shadow_budgets": [budget]})
     with s.wrap(httpx.Client()) as http:
         for _ in range(2):
-            http.post(s.url + PATH, json={**CHAT, "stream": True})
+            http.post(s.url + PATH, json={**CHAT, "stream": True, "stream_options": {"include_usage": False}})
     assert caplog.text.count("include_usage") == 1

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from budgets import PRICES
 from fastapi.responses import StreamingResponse
 from openai import OpenAI
 
@@ -30,7 +31,7 @@ def recipe(setup, monkeypatch):
         def parts():
             request = {"model": "gpt-4o", "messages": [{"role": "user", "content": question}], "stream": True}
             with OpenAI() as openai:
-                for chunk in openai.chat.completions.create(**request, stream_options={"include_usage": True}):
+                for chunk in openai.chat.completions.create(**request):
                     yield "".join(choice.delta.content or "" for choice in chunk.choices)
 
         return StreamingResponse(parts())
@@ -50,7 +51,7 @@ def recipe(setup, monkeypatch):
 @pytest.mark.parametrize("path", ["answer", "blocking"])
 def test_the_recipe_charges_each_tenant_for_its_own_streams(recipe, path, caplog):
     s, call = recipe
-    s.client.resources.patch(s.name, {"usage_days": 2})
+    s.client.resources.patch(s.name, {"prices": PRICES})
     assert [response.text for response in asyncio.run(call("a", "b", "a", path=path))] == ["abc " * 20] * 3
     rows = s.client.daily_usage(prefix=s.name)
     assert ({row["lane"]: (row["leases"], row["estimated"]) for row in rows}, caplog.text) == (

@@ -63,7 +63,10 @@ class OverAiohttp(httpx.AsyncBaseTransport):
     """httpx on top of aiohttp, as in LiteLLM."""
 
     async def handle_async_request(self, request):
-        async with aiohttp.ClientSession() as session, session.post(str(request.url), data=request.content) as response:
+        async with (
+            aiohttp.ClientSession(headers=dict(request.headers)) as session,
+            session.post(str(request.url), data=request.content) as response,
+        ):
             headers = {name: value for name, value in response.headers.items() if name.lower() != "content-encoding"}
             return httpx.Response(response.status, headers=headers, content=await response.read())
 

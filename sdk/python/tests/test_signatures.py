@@ -26,7 +26,10 @@ PAIRS = [
     *((getattr(ratequeue.Client, name), getattr(rq.AsyncClient, name)) for name in ("stats", "leases")),
     *((getattr(ratequeue.Lease, name), getattr(rq.Lease, name)) for name in ("release", "extend", "report", "check")),
     *((getattr(ratequeue.Resources, name), getattr(rq.Resources, name)) for name in ("put", "get", "patch", "delete")),
-    *((getattr(ratequeue.Templates, name), getattr(rq.Templates, name)) for name in ("put", "patch", "delete", "list")),
+    *(
+        (getattr(ratequeue.Templates, name), getattr(rq.Templates, name))
+        for name in ("put", "patch", "delete", "list", "stats")
+    ),
     (ratequeue.Resources.list, rq.Resources.list),
     (ratequeue.Acquire.open, rq.Acquire.open),
 ]

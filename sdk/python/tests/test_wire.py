@@ -4,8 +4,6 @@ import base64
 import hashlib
 import json
 import logging
-import re
-import tempfile
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -15,12 +13,12 @@ import pytest
 import requests
 from anyio.from_thread import start_blocking_portal
 from cluster import nowhere
+from proxies import proxy
 from waiting import eventually
 
 import ratequeue
 from ratequeue._core import log
 from ratequeue._wrap import idle
-from ratequeue.testing import Process
 
 SUITE = json.loads((Path(__file__).parents[2] / "conformance" / "wire.json").read_text(encoding="utf-8"))
 ERRORS = {
@@ -118,20 +116,15 @@ def with_proxy(case, node_url, resource, upstream):
     outage = case.get("outage", "deny")
     flags = {
         "url": node_url,
-        "listen": "127.0.0.1:0",
         "upstream": upstream,
         # The proxy reads the limits of a fixed resource at start-up, which prepares it for an outage.
         "resource": resource.format(model="m") if "outage" in case else resource,
         "provider": case.get("provider"),
         "wait": "0s",
-        "on-unavailable": outage if isinstance(outage, str) else f"local={outage}",
+        "on_unavailable": outage if isinstance(outage, str) else f"local={outage}",
     }
     with ExitStack() as stack:
-        output = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "output"
-        proxy = Process(["proxy", *(f"--{name}={value}" for name, value in flags.items() if value)], output)
-        stack.callback(proxy.kill)
-        eventually("the proxy listens", lambda: " and forwards to " in proxy.said())
-        url = re.findall(r"listens on (\S+)", proxy.said())[0]
+        url, process = stack.enter_context(proxy(**flags))
         http = stack.enter_context(httpx.Client(timeout=60, trust_env=False))
 
         def send():
@@ -139,8 +132,8 @@ def with_proxy(case, node_url, resource, upstream):
             return PROXY_ERRORS[response.status_code] if "ratequeue-error" in response.headers else response.status_code
 
         yield send, lambda name: None
-        proxy.stop()
-        for line in proxy.said().splitlines():
+        process.stop()
+        for line in process.said().splitlines():
             # The proxy logs "request failed" where a package raises an error.
             if "WARN" in line and "request failed" not in line:
                 log.log.warning("%s", line)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Mapping
+from decimal import Decimal
 from fractions import Fraction
 from typing import Any, Optional
 
@@ -94,6 +95,23 @@ def resources(client: ratequeue.Client) -> None:
     held = [view["id"] for view in client.leases("r", "held")]
     print(names, held, client.stats("r")["queue_depth"])
     client.resources.delete("r")
+
+
+def price(model: Optional[str], usage: dict[str, int], details: ratequeue.CostDetails) -> Optional[Decimal]:
+    return None if model is None or details.service_tier or details.region else Decimal(usage["input"]) / 10**6
+
+
+def record(info: ratequeue.ReleaseInfo) -> None:
+    cost: Optional[Decimal] = info.cost
+    print(cost, info.waited + 1, info.metadata["user"], info.budgets["a"]["cap"].remaining + 1)
+
+
+@ratequeue.options(lane="acme", on_release=record)
+async def bills(client: ratequeue.Client) -> str:
+    ratequeue.wrap(httpx.Client(), "r", cost=price, on_release=record).close()
+    ratequeue.install({}, cost=record)  # wrong
+    ratequeue.options(cost=price)  # wrong
+    return str(client.templates.stats("tenants", min_utilization=0.8)["fullest"])
 
 
 def plans(client: ratequeue.Client) -> None:

@@ -75,6 +75,10 @@ class Bill:
     def service_tier(self) -> Optional[str]:
         return self._qualifiers[0]
 
+    @property
+    def region(self) -> Optional[str]:
+        return self._qualifiers[1]
+
     def read_headers(self, headers: Mapping[str, str]) -> None:
         for name, header in data()["billing"]["headers"].items():
             if found := re.fullmatch("[0-9]{1,15}", headers.get(header, "")):

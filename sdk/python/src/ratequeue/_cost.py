@@ -20,6 +20,7 @@ class CostDetails:
     """The third argument of ``cost``: the facts about a response that may affect its price.
 
     ``service_tier``: a tier with its own prices, such as ``"priority"`` or ``"flex"``, or None for the standard one.
+    ``region``: a region with its own prices, ``"us"`` or ``"eu"``, or None.
     ``model``: the model that the response names, or None.
     ``usage``: the provider's own usage object, or None.
     ``status``: the HTTP status, or None if no response arrived.
@@ -27,6 +28,7 @@ class CostDetails:
     """
 
     service_tier: Optional[str]
+    region: Optional[str]
     model: Optional[str]
     usage: Optional[Mapping[str, Any]]
     status: Optional[int]

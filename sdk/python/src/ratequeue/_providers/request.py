@@ -109,7 +109,8 @@ class ProviderRequest:
         for rule in data()["billing"]["work"]:
             if self.is_post_to(rule["paths"]) and rule.get("model", "") in (self.model.name if self.model else ""):
                 return dict(rule)
-        return {"priced_by": []} if self.generates and self.prompt.background and not self.prompt.maximum else None
+        is_endless = self.generates and self.json is not None and self.prompt.background and not self.prompt.maximum
+        return {"priced_by": []} if is_endless else None
 
     @property
     def model_or_stand_in(self) -> Optional[Model]:

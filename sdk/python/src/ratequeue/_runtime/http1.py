@@ -26,6 +26,7 @@ _HEADERS = {
         "content-encoding",
         "content-length",
         "ratelimit",
+        "ratelimit-policy",
         "ratequeue-leader",
         "retry-after",
         "transfer-encoding",

@@ -100,7 +100,7 @@ def _form_model(data: Any) -> Optional[str]:
 
 
 async def _transmit(outgoing: Outgoing, session: Any, send: Callable[..., Any], arguments: dict[str, Any]) -> Any:
-    """Sends a request with its changes, and again if its response calls for other changes."""
+    """Returns the response that counts. ``raise_for_status`` does not apply to one that is discarded."""
     check = arguments.get("raise_for_status")
     check = session._raise_for_status if check is None else check
     while True:

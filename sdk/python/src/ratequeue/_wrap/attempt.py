@@ -5,8 +5,9 @@ from __future__ import annotations
 import functools
 import time
 from collections.abc import Mapping, Sequence
+from contextvars import Context
 from dataclasses import replace
-from typing import Any, NamedTuple, Optional
+from typing import Any, Callable, NamedTuple, Optional, TypeVar
 from urllib.parse import unquote
 
 from .._billing import Bill
@@ -37,6 +38,8 @@ from ..errors import ConfigurationError
 from . import layers, proxies
 from .controls import Controls
 
+T = TypeVar("T")
+
 
 class Terms(NamedTuple):
     """The settings that apply to one request."""
@@ -46,6 +49,17 @@ class Terms(NamedTuple):
     controls: Controls
     on_release: Sequence[OnRelease]
     cost: Optional[Cost]
+    context: Optional[Context] = None
+    """The caller's context, if there are callbacks. A batch of releases runs in that of any tenant."""
+
+    def call(self, function: Callable[..., T], *args: Any) -> T:
+        """Runs a callback with the caller's options. The requests that it sends are no part of this one."""
+
+        def run() -> T:
+            with layers.inside(()):
+                return function(*args)
+
+        return run() if self.context is None else self.context.copy().run(run)
 
 
 class Attempt:
@@ -221,16 +235,14 @@ class Attempt:
             return feedback
         bill = (response and response.bill) or Bill()
         headers = {name.lower(): value for name, value in response.headers.items()} if response else {}
-        details = CostDetails(bill.service_tier, bill.model, bill.usage, response.status if response else None, headers)
-        # The application's own requests are no part of this one.
-        with layers.inside(()):
-            return with_spend(feedback, cost, self.resource, self._model, items, details)
+        status = response.status if response else None
+        details = CostDetails(bill.service_tier, bill.region, bill.model, bill.usage, status, headers)
+        return self.terms.call(with_spend, feedback, cost, self.resource, self._model, items, details)
 
     def _notify(self, acquire: AcquireRequest, lease: LeaseView, feedback: Feedback, result: Mapping[str, Any]) -> None:
         info = describe(acquire, lease, self._model, feedback, result)
         for on_release in self.terms.on_release:
             try:
-                with layers.inside(()):
-                    on_release(info)
+                self.terms.call(on_release, info)
             except Exception:
                 log.exception("on_release has failed for lease %s", lease.id)

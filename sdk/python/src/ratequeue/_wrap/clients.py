@@ -66,8 +66,9 @@ def wrap(
     raises, they apply as an estimate. If some units are a guess, it is called again without them.
     ``on_release``: a function that receives a :class:`ReleaseInfo` after each attempt's release. Its exceptions are logged.
 
-    Both functions may run in a background thread, and cannot be async. The headers ``RateQueue-Lane``, ``RateQueue-Priority``
-    and ``RateQueue-Metadata`` of a request override the options, and do not reach the provider.
+    Both functions run in the context of their request, possibly in a background thread, and cannot be async. The headers
+    ``RateQueue-Lane``, ``RateQueue-Priority`` and ``RateQueue-Metadata`` of a request override these arguments, and do not reach
+    the provider.
 
     The lease is held until the response is read or closed. Token usage, rate-limit headers and retryable 429s are reported to
     the server. If the lease is billed, a chat stream asks for its usage, and the added chunk is hidden. A request raises the

@@ -1,7 +1,7 @@
 """The changes that one layer makes to a request, and the reasons to send it again under the same lease.
 
     RateQueue- headers   are removed. The proxy gets the tenant and the budgets that are already charged.
-    a chat stream        asks for its usage, if its lease is billed.
+    a chat stream        asks for its usage and for no compression, if its lease is billed.
 
 A request is sent again if the proxy turns out to need its tenant, and if the provider rejects the request for the usage. Each
 happens at most once. The application's own request object is never changed.
@@ -31,12 +31,14 @@ class Changes(NamedTuple):
     def headers(self, given: Any) -> Any:
         """Returns a changed copy of the headers of any library."""
         changed = given.copy() if hasattr(given, "copy") else dict(given)
+        # The usage chunk cannot be hidden from an application that decompresses the body itself.
+        added = {**self.own_headers, **({"accept-encoding": "identity"} if self.stream_options else {})}
         for name in list(given):
-            if text(name).lower().startswith("ratequeue-"):
+            if text(name).lower().startswith("ratequeue-") or text(name).lower() in added:
                 changed.pop(name, None)
             elif self.body is not None and text(name).lower() == "content-length":
                 changed[name] = str(len(self.body))
-        changed.update(self.own_headers)
+        changed.update(added)
         return changed
 
 

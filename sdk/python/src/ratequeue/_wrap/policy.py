@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import re
 from collections.abc import Mapping
+from contextvars import copy_context
 from typing import Any, NamedTuple, Optional
 from urllib.parse import urlsplit
 
@@ -162,7 +163,7 @@ class Policy:
             inherited = outer[-1].options
             options["lane"] = inherited["lane"] if options["lane"] is None else options["lane"]
             options["metadata"] = {**(inherited.get("metadata") or {}), **(options.get("metadata") or {})}
-        return Terms(options, named, on_release, self._cost)
+        return Terms(options, named, on_release, self._cost, copy_context() if on_release or self._cost else None)
 
     def _warn_without_model(self, request: ProviderRequest) -> None:
         if request.method == "POST":

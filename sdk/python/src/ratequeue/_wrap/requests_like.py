@@ -15,6 +15,7 @@ from .._sync.client import Client
 from .._sync.functions import shared
 from .._sync.lease import Lease
 from ..errors import RateQueueError
+from . import layers
 from .attempt import Attempt
 from .outgoing import Outgoing
 from .patches import shallow_copy
@@ -52,14 +53,16 @@ class _Attempts:
     def __init__(self, client: Client, first: Attempt, lease: Lease) -> None:
         self._client = client
         self._first = first
+        self._outer = list(layers.outer())
         self.held = Held(client, first, lease)
         self.rejection: Optional[RateQueueError] = None
 
     def acquire_next(self) -> None:
         try:
-            self.held = Held(
-                self._client, *attempts.acquire_any(self._client, [self._first.again()], self._first.options)
-            )
+            # A retry begins while the first attempt is being sent, whose lease does not pay for it.
+            with layers.inside(self._outer):
+                granted = attempts.acquire_any(self._client, [self._first.again()], self._first.options)
+            self.held = Held(self._client, *granted)
         except RateQueueError as error:
             self.rejection = error
             raise
@@ -145,7 +148,7 @@ def send(
 def _transmit(
     outgoing: Outgoing, adapter: Any, request: requests.PreparedRequest, send_via: SendVia
 ) -> requests.Response:
-    """Sends a request with its changes, and again if its response calls for other changes."""
+    """Returns the response that counts, which refers to the application's unchanged request."""
     while True:
         changed = request
         if (changes := outgoing.changes()) is not None:

@@ -1,0 +1,83 @@
+"""A request that passes several layers, or a client and the proxy, is billed once."""
+
+import httpx
+import pytest
+from budgets import LOAD, ONE_CALL, spent
+from proxies import proxy
+from test_install import each_post, settled
+from test_wrap import CHAT, PATH
+
+import ratequeue
+
+STREAM = {**CHAT, "stream": True}
+
+
+def bills(s):
+    settled(s)
+    return {row["lane"]: (row["leases"], row["spend"]) for row in s.client.daily_usage(prefix=s.name)}
+
+
+@pytest.fixture
+def layers(priced):
+    """An outer and an inner resource. The inner one has the outer one's budget, and its own."""
+    outer, inner = priced(tenant="{lane}"), priced(tenant="{lane}")
+    inner.client.resources.patch(inner.name, {"budgets": [outer.prefix + "{lane}", inner.prefix + "{lane}"]})
+    return outer, inner
+
+
+def test_only_the_outer_lease_is_billed_and_each_budget_is_charged_once(layers, client):
+    outer, inner = layers
+    with ratequeue.install({outer.url: inner.name}, client=client), outer.wrap(httpx.Client(), lane="acme") as http:
+        assert '"usage"' not in http.post(outer.url + PATH, json=STREAM).text
+    assert (bills(outer), bills(inner)) == ({"acme": (1, ONE_CALL)}, {"acme": (1, 0)})
+    assert (spent(outer, "acme"), spent(inner, "acme")) == (ONE_CALL, ONE_CALL)
+
+
+def test_an_outer_lease_without_prices_leaves_the_bill_to_the_inner_one(setup, priced, client):
+    outer, inner = setup(), priced()
+    with ratequeue.install({outer.url: inner.name}, client=client), outer.wrap(httpx.Client()) as http:
+        assert '"usage"' not in http.post(outer.url + PATH, json=STREAM).text
+    assert bills(inner) == {"default": (1, ONE_CALL)}
+
+
+def test_a_request_inside_an_acquire_of_its_own_priced_resource_fails(priced, setup, client):
+    s, other, unpriced = priced(), priced(), setup()
+    with s.wrap(httpx.Client()) as http:
+        with (
+            client.acquire(s.name, LOAD) as lease,
+            client.acquire(other.name, LOAD),
+        ):
+            with pytest.raises(ratequeue.ConfigurationError, match="billed twice"):
+                http.post(s.url + PATH, json=CHAT)
+            lease.release()
+            http.post(s.url + PATH, json=CHAT)
+        with client.acquire(unpriced.name, LOAD), unpriced.wrap(httpx.Client()) as free:
+            free.post(s.url + PATH, json=CHAT)
+    assert s.account.counts()["requests"] == 2
+
+
+@each_post
+def test_the_proxy_learns_the_tenant_and_does_not_bill_again(post, layers, client, ratequeue_node):
+    outer, inner = layers
+    with (
+        proxy(url=ratequeue_node.url, upstream=outer.url, resource=inner.name) as (url, _),
+        ratequeue.install({url: outer.name}, client=client, lane="acme"),
+    ):
+        for _ in range(2):
+            status, body = post(url + PATH, STREAM)
+            assert (status, body.count(b"abc"), b'"usage"' in body) == (200, 20, False)
+        assert (bills(outer), bills(inner)) == ({"acme": (2, 2 * ONE_CALL)}, {"acme": (2, 0)})
+    assert (spent(outer, "acme"), spent(inner, "acme")) == (2 * ONE_CALL, 2 * ONE_CALL)
+    assert not any(name.startswith("ratequeue-") for name in outer.account.counts()["last"]["headers"])
+
+
+def test_a_request_that_the_proxy_has_billed_is_released_as_paid(priced, client, ratequeue_node):
+    s, seen = priced(), []
+    with (
+        proxy(url=ratequeue_node.url, upstream=s.url, resource=s.name) as (url, _),
+        s.wrap(httpx.Client(), on_release=seen.append) as http,
+    ):
+        for _ in range(2):
+            http.post(url + PATH, json=CHAT)
+        assert bills(s) == {"default": (4, 2 * ONE_CALL)}
+    assert ([info.cost * 10**6 for info in seen], spent(s)) == ([0, ONE_CALL], 2 * ONE_CALL)
