@@ -29,10 +29,10 @@ class PartitionedRun(Run):
     async def _define(self) -> None:
         for tenant in TENANTS:
             definition = {**budget(), "placement": "global", "regional_copies": True}
-            await self._api("PUT", f"resources/tenant:{tenant}", json=definition)
+            await self._api.request("PUT", f"resources/tenant:{tenant}", json=definition)
         for name in PRICES:
             region = self._cluster.region_name(2 if name == "west" else 1)
-            await self._api("PUT", f"resources/{name}", json={**resource(name), "placement": region})
+            await self._api.request("PUT", f"resources/{name}", json={**resource(name), "placement": region})
 
     async def _round(self, fault: str) -> None:
         await self._start_workers()
@@ -100,4 +100,4 @@ class PartitionedRun(Run):
 
     async def _set_pool_slots(self, *quotas: int) -> None:
         for name, quota in zip(POOL, quotas, strict=True):
-            await self._api("PATCH", f"resources/{name}", json={"limits": {"slots": {"quota": quota}}})
+            await self._api.request("PATCH", f"resources/{name}", json={"limits": {"slots": {"quota": quota}}})

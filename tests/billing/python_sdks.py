@@ -28,8 +28,8 @@ ENDPOINTS = {
 def cost(prices: dict[str, dict[str, str]], model: str, usage: dict[str, int], details: Any) -> Decimal | None:
     if model not in prices:
         return None
-    tier = f"{details.service_tier}_" if details.service_tier in ("priority", "flex") else ""
-    return Decimal(sum(units * Decimal(prices[model][tier + item]) for item, units in usage.items() if units)) / 10**6
+    prefix = "".join(f"{each}_" for each in (details.service_tier, details.region) if each)
+    return Decimal(sum(units * Decimal(prices[model][prefix + item]) for item, units in usage.items() if units)) / 10**6
 
 
 class Sdks:

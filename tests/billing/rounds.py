@@ -18,9 +18,8 @@ from dataclasses import asdict
 from typing import Any
 
 import charges
-import httpx
 from availability.overload.slowdown import Slowdown
-from calls import Json
+from cluster_api import ClusterApi
 from endings import (
     BACKLOGS,
     PRICES,
@@ -68,7 +67,7 @@ class Run:
         self._provider = provider
         self._provider_url = setup.provider_url
         self._workers = [Worker(kind, setup, workload.requests) for kind in WORKERS]
-        self._http = httpx.AsyncClient(trust_env=False, timeout=10)
+        self._api = ClusterApi(cluster.urls.values())
 
     async def play(self, faults: Iterable[str]) -> None:
         try:
@@ -77,16 +76,16 @@ class Run:
                 began = time.monotonic()
                 await self._round(fault)
                 print(f"{fault}: {time.monotonic() - began:.0f} s, {len(self.violations)} violations so far")
-            if charges.totals(await self._list("usage", period="month")) != self.rows:
+            if charges.totals(await self._api.items("usage", period="month")) != self.rows:
                 self.violations.append("the monthly rows differ from the daily rows")
         finally:
-            await asyncio.gather(self._http.aclose(), *(worker.kill() for worker in self._workers))
+            await asyncio.gather(self._api.close(), *(worker.kill() for worker in self._workers))
 
     async def _define(self) -> None:
         for tenant in TENANTS:
-            await self._api("PUT", f"resources/tenant:{tenant}", json=budget())
+            await self._api.request("PUT", f"resources/tenant:{tenant}", json=budget())
         for name in PRICES:
-            await self._api("PUT", f"resources/{name}", json=resource(name))
+            await self._api.request("PUT", f"resources/{name}", json=resource(name))
 
     async def _round(self, fault: str) -> None:
         await self._start_workers()
@@ -181,7 +180,7 @@ class Run:
         elif fault == "leader":
             node = await asyncio.to_thread(self._cluster.kill_leader, "gpt")
             await self._unpark(unfinished)
-            await self._api("GET", "resources/gpt/stats")
+            await self._api.request("GET", "resources/gpt/stats")
             self._cluster.spawn(node)
         elif fault == "outage":
             self._cluster.kill(*self._cluster.urls)
@@ -249,12 +248,12 @@ class Run:
     async def _check(self) -> list[str]:
         requests = self._workload.requests
         found = [f"a lease has not ended: {charges.describe(requests[lane])}" for lane in await self._leases(PRICES)]
-        self.rows = charges.totals(await self._list("usage"))
+        self.rows = charges.totals(await self._api.items("usage"))
         found += [f"a row has an unknown lane: {lane}" for lane in self.rows.keys() - requests.keys()]
         for lane, request in requests.items():
             found += charges.check_request(request, self.rows.get(lane, {}))
         for tenant in TENANTS:
-            usage = await self._api("GET", f"resources/tenant:{tenant}/usage")
+            usage = await self._api.request("GET", f"resources/tenant:{tenant}/usage")
             found += charges.check_budget(tenant, usage["limits"], requests.values(), self.rows)
         return found
 
@@ -288,31 +287,14 @@ class Run:
 
     async def _set_slots(self, quota: int) -> None:
         for name in QUEUES:
-            await self._api("PATCH", f"resources/{name}", json={"limits": {"slots": {"quota": quota}}})
+            await self._api.request("PATCH", f"resources/{name}", json={"limits": {"slots": {"quota": quota}}})
 
     async def _control_backlogs(self, action: str) -> None:
         for name in BACKLOGS:
-            await self._api("POST", f"resources/{name}/{action}", json={})
+            await self._api.request("POST", f"resources/{name}/{action}", json={})
 
     async def _leases(self, resources: Iterable[str], **query: str) -> set[str]:
         """Returns the lanes that have a held or waiting lease."""
-        return {lease["lane"] for name in resources for lease in await self._list(f"resources/{name}/leases", **query)}
-
-    async def _list(self, path: str, **query: str) -> list[Json]:
-        page = await self._api("GET", path, params={"limit": 1000, **query})
-        rest = await self._list(path, **{**query, "cursor": page["next_cursor"]}) if page.get("next_cursor") else []
-        return [*page["items"], *rest]
-
-    async def _api(self, method: str, path: str, **options: Any) -> Any:
-        deadline = time.monotonic() + DEADLINE_S
-        while time.monotonic() < deadline:
-            for url in self._cluster.urls.values():
-                try:
-                    response = await self._http.request(method, f"{url}/v1/{path}", **options)
-                except httpx.TransportError:
-                    continue
-                if not response.is_server_error:
-                    assert response.is_success, response.text
-                    return response.json()
-            await asyncio.sleep(0.2)
-        raise AssertionError(f"no node completed {method} {path}")
+        return {
+            lease["lane"] for name in resources for lease in await self._api.items(f"resources/{name}/leases", **query)
+        }

@@ -4,13 +4,14 @@ Four workers use the real SDKs: blocking Python, asyncio, TypeScript, and a prog
 its own lane and names its tenant in the metadata. The usage rows therefore show what every request cost, and a
 request that is billed too much cannot hide another that is billed too little.
 
-    endings.py    the resources, and the endings that a request can draw
-    ledger.py     the mock provider, which plays each ending and records what it served
-    calls.py      the instructions for a worker
-    workers.py    the worker processes: python_worker.py and sdk/typescript/test/billing-worker.ts
-    rounds.py     one round of requests for each fault
-    partitions.py the rounds of a pool across regions, which need root
-    charges.py    the charges that docs/costs.md allows for the ledger's entries
+    endings.py      the resources, and the endings that a request can draw
+    ledger.py       the mock provider, which plays each ending and records what it served
+    calls.py        the instructions for a worker
+    workers.py      the worker processes: python_worker.py and sdk/typescript/test/billing-worker.ts
+    cluster_api.py  the test's own requests to the cluster
+    rounds.py       one round of requests for each fault
+    partitions.py   the rounds of a pool across regions, which need root
+    charges.py      the charges that docs/costs.md allows for the ledger's entries
 
 A seed fixes the requests and the faults, but not their timing. `make billing SEED=7 SEEDS=1` repeats one.
 Half of the seeds release in the background (2, 3, 6, 7, ...), and all do with RATEQUEUE_BACKGROUND_RELEASE=1.

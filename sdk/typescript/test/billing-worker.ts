@@ -11,7 +11,7 @@ import { createInterface } from "node:readline";
 import { MessageChannel } from "node:worker_threads";
 import Anthropic from "@anthropic-ai/sdk";
 import OpenAI from "openai-current";
-import { RateQueue } from "../src/index.js";
+import { type CostDetails, RateQueue } from "../src/index.js";
 
 type Prices = Record<string, Record<string, string>>;
 
@@ -54,15 +54,12 @@ const running = new Map<string, AbortController>();
 const emit = (event: object) => writeSync(1, `${JSON.stringify(event)}\n`);
 
 function costAt(prices: Prices) {
-  return (
-    model: string | undefined,
-    usage: Record<string, number>,
-    details: { serviceTier?: string | undefined },
-  ) => {
+  return (model: string | undefined, usage: Record<string, number>, details: CostDetails) => {
     const listed = prices[model ?? ""];
     if (!listed) return undefined;
-    const tier = ["priority", "flex"].includes(details.serviceTier ?? "") ? `${details.serviceTier}_` : "";
-    const costs = Object.entries(usage).map(([item, units]) => units && units * Number(listed[tier + item]));
+    const priceOf = (item: string) =>
+      Number(listed[[details.serviceTier, details.region, item].filter(Boolean).join("_")]);
+    const costs = Object.entries(usage).map(([item, units]) => units && units * priceOf(item));
     return costs.reduce((sum, each) => sum + each) / 1e6;
   };
 }

@@ -84,7 +84,7 @@ def expect(kind: Kind, tenant: Tenant) -> Expected:
 
 
 async def audit(stage: Stage, kind: Kind, tenant: Tenant) -> Audit:
-    rows = await stage.items("usage", lane=tenant.lane)
+    rows = await stage.api.items("usage", lane=tenant.lane)
     spend, estimated = (sum(row.get(column, 0) for row in rows) for column in ("spend", "estimated_spend"))
     billed = sum((Counter(row.get("billed", {})) for row in rows), Counter[str]())
     unpriced = {item for row in rows for item in row.get("unpriced", ())}

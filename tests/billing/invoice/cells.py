@@ -46,7 +46,7 @@ async def play_cell(stage: Stage, kind: Kind, workers: Sequence[Worker]) -> Cell
     small, large = stage.tenant("small", prompt=300, output=60), stage.tenant("large", prompt=3000, output=3000)
     paused = stage.tenant("paused", prompt=300, output=60)
     turns = itertools.cycle(workers)
-    await stage.api("POST", f"resources/{paused.budget}/pause", json={})
+    await stage.api.request("POST", f"resources/{paused.budget}/pause", json={})
     for _ in range(2):
         for tenant in (small, large):
             stage.send(next(turns), kind, tenant)
@@ -72,9 +72,9 @@ async def play_cell(stage: Stage, kind: Kind, workers: Sequence[Worker]) -> Cell
 async def play_kind(stage: Stage, kind: Kind) -> list[Cell]:
     """Plays the kind through all clients of the stage at once."""
     await stage.prepare(kind)
-    before = await stage.items("usage", lane="default")
+    before = await stage.api.items("usage", lane="default")
     groups = [[worker for worker in stage.workers if worker.kind == client] for client in kind.clients]
     cells = await asyncio.gather(*(play_cell(stage, kind, workers) for workers in groups if workers))
-    if await stage.items("usage", lane="default") != before:
+    if await stage.api.items("usage", lane="default") != before:
         cells.append(Cell("some client", ["the lane default has paid for a request"], []))
     return cells

@@ -147,6 +147,7 @@ KINDS = {
     # A price for each request
     "cost of a dated model": Kind("chat", {"model": "gpt-4o-2024-08-06", **STREAM}).on("catchall").priced_per_request(),
     "cost of a tier": PRIORITY.on("catchall").priced_per_request(),
+    "cost of a region": replace(REGION, arguments=REGION.arguments | STREAM).on("catchall").priced_per_request(),
     "cost of searches": CLAUDE_SEARCH.on("catchall").priced_per_request(),
     "cost of a stopped stream": STOPPED_CLAUDE.on("catchall").priced_per_request(),
     "cost that returns nothing": CHAT.priced_per_request({}),
@@ -171,7 +172,9 @@ KINDS = {
     "acquire inside options": layered(Route(acquire="listed/gpt-4o", wrap=None)),
     "install": layered(Route(wrap=None, install=LISTED)),
     "headers": Kind("chat", in_headers=True).on("members"),
-    "header of another tenant": Kind("chat", headers={"RateQueue-Lane": "other"}, clients=PACKAGES).failing(NO_LANE),
+    "header of another tenant": Kind(
+        "chat", headers={"RateQueue-Lane": "other"}, clients=PACKAGES, fails_with="RateQueue-Lane"
+    ),
     "nested options": Kind("chat", naming="nested", clients=PACKAGES).on("members"),
     "no user": Kind("chat", user=None).on("members").failing(r"metadata\.user"),
 }

@@ -7,10 +7,9 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from decimal import Decimal
 from pathlib import Path
-from typing import Any
 
-import httpx
-from calls import Call, Json, Progress
+from calls import Call, Progress
+from cluster_api import ClusterApi
 from endings import budget
 from workers import DEADLINE_S, Setup, Worker
 
@@ -53,7 +52,7 @@ class Stage:
     def __init__(self, node_urls: str) -> None:
         self.workers: list[Worker] = []
         self._node_urls = node_urls
-        self._http = httpx.AsyncClient(base_url=f"{node_urls.partition(',')[0]}/v1", trust_env=False, timeout=60)
+        self.api = ClusterApi(node_urls.split(","))
         self.provider = Provider()
         self._sent: dict[str, Sent] = {}
         self._proxies: dict[tuple[Worker, str], str] = {}
@@ -68,10 +67,10 @@ class Stage:
         self.workers = [Worker(kind, setup, self._sent) for kind in clients]
         await asyncio.gather(*(worker.start(self._provider_url) for worker in self.workers))
         for name in ("tenant", "member"):
-            await self.api("PUT", f"templates/{name}s", json={**budget(), "match": f"{name}:*"})
+            await self.api.request("PUT", f"templates/{name}s", json={**budget(), "match": f"{name}:*"})
 
     async def stop(self) -> None:
-        await asyncio.gather(self._http.aclose(), *(worker.kill() for worker in self.workers))
+        await asyncio.gather(self.api.close(), *(worker.kill() for worker in self.workers))
         await self.provider.stop()
 
     def tenant(self, name: str, prompt: int, output: int) -> Tenant:
@@ -80,7 +79,7 @@ class Stage:
     async def prepare(self, kind: Kind) -> None:
         """Creates the resources of a kind, and starts its proxies. Each worker has its own."""
         for name in set(kind.resources) - self._defined:
-            await self.api("PUT", path_of(name), json=resources.definition(name))
+            await self.api.request("PUT", path_of(name), json=resources.definition(name))
             self._defined.add(name)
         for worker in self.workers:
             resource = proxied_resource(worker, kind)
@@ -119,26 +118,16 @@ class Stage:
             await asyncio.sleep(0.01)
         for path in {f"{path_of(name)}/leases" for name in kind.resources}:
             # A lease of the lane `default` has no such field.
-            while held := [each for each in await self.items(path) if each.get("lane") in (*lanes, None)]:
+            while held := [each for each in await self.api.items(path) if each.get("lane") in (*lanes, None)]:
                 assert time.monotonic() < deadline, f"leases have not ended: {held}"
                 await asyncio.sleep(0.02)
 
     async def spend_in(self, budget_name: str) -> int:
-        return int((await self.api("GET", f"resources/{budget_name}/usage"))["limits"]["spend"]["used"])
+        return int((await self.api.request("GET", f"resources/{budget_name}/usage"))["limits"]["spend"]["used"])
 
     async def set_cap(self, tenant: Tenant, millionths: int) -> None:
         quota = f"{Decimal(millionths) / 10**6:.6f}"
-        await self.api("PATCH", f"resources/{tenant.budget}", json={"limits": {"spend": {"quota": quota}}})
-
-    async def items(self, path: str, **query: str) -> list[Json]:
-        page = await self.api("GET", path, params={"limit": 1000, **query})
-        assert not page.get("next_cursor"), path
-        return list(page["items"])
-
-    async def api(self, method: str, path: str, **options: Any) -> Any:
-        response = await self._http.request(method, path, **options)
-        assert response.is_success, response.text
-        return response.json()
+        await self.api.request("PATCH", f"resources/{tenant.budget}", json={"limits": {"spend": {"quota": quota}}})
 
 
 def path_of(resource: str) -> str:
