@@ -1,4 +1,5 @@
 import json
+import re
 
 import pytest
 from features import PLACES, Resources, wait_for_highest_level
@@ -9,9 +10,16 @@ from recorded import RECORDED, extract_archive
 class Release:
     def __init__(self, name, directory):
         extract_archive(name, directory)
+        self.name = name
         self.directory = directory
         self.facts = json.loads((directory / "facts.json").read_text())
         self.openapi = json.loads((directory / "openapi.json").read_text())
+
+    def as_shown(self, recorded):
+        """Returns recorded JSON as it reads today: a budget from before level 10 shows the fallback that it always had."""
+        if RECORDED.index(self.name) > RECORDED.index("0.7.0"):
+            return recorded
+        return json.loads(re.sub(r"\{(lane|metadata\.\w+)\}", r"{\1=default}", json.dumps(recorded)))
 
 
 @pytest.fixture

@@ -31,7 +31,7 @@ def assert_intact(node, release):
     assert_contains(actual, expected)
     if "features" in release.facts:
         assert features.read(node).keys() == release.facts["features"].keys()
-        assert_contains(features.read(node), release.facts["features"])
+        assert_contains(features.read(node), release.as_shown(release.facts["features"]))
 
     # The queue moves on in its recorded order, with rising fencing tokens.
     for name in expected.keys() - {"keys"}:

@@ -41,7 +41,7 @@ def test_overrides_nested_templates_and_lanes_decide_alike_after_the_upgrade(rel
         )
         shown = definitions.read(node)
         assert shown.keys() == expected["definitions"].keys()
-        assert_contains(shown, expected["definitions"])
+        assert_contains(shown, release.as_shown(expected["definitions"]))
         for number, (actual, outcome) in enumerate(zip(definitions.decide(node), expected["outcomes"], strict=True)):
             assert actual == with_overspend_in_full(outcome), f"request {number}"
     verified = run(BINARY, "verify-log", "--data", data)

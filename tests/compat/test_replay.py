@@ -17,7 +17,7 @@ pytestmark = pytest.mark.parametrize("release", since("0.3.0"), indirect=True)
 def test_the_log_replays_identically(release, name):
     recorded, data = json.loads((release.directory / f"{name}.replay.json").read_text()), release.directory / name
     # The first decision that differs explains more than a digest does.
-    for actual, expected in zip(replay.decisions(BINARY, data), recorded["decisions"], strict=True):
+    for actual, expected in zip(replay.decisions(BINARY, data), release.as_shown(recorded["decisions"]), strict=True):
         assert_contains(actual, expected, f"entry {expected['index']} of {expected['resource']}")
     assert replay.digests(BINARY, data) == recorded["digests"]
 

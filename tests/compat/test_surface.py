@@ -12,6 +12,7 @@ from launcher import BINARY, ROOT, run, serve
 # The first is the highest level that the binary knows. The changelog of 0.8.0 has upgrade steps for the others.
 CHANGED_DEFAULTS = (
     "--feature-level-max default",
+    "acquire --lane default default",
     "create --max-wait default 1m",
     "create --placement default the",
     "create --usage-days default 0",

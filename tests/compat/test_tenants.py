@@ -22,6 +22,12 @@ def test_a_held_lease_keeps_its_prices_and_a_budget_its_spend(copies):
         assert granted["over_budget"] == [resources.name("member:ann")]
 
 
+def test_a_request_without_a_tenant_is_still_charged_to_default(copies):
+    for resources in copies:
+        granted = resources.acquire("paid", load={"input": 1})
+        assert granted["budgets"].keys() == {resources.name("tenant:default"), resources.name("member:default")}
+
+
 def test_daily_usage_remains_until_it_expires(release, copies):
     may_have_expired = time.time() > release.facts["recorded_at"] + (USAGE_DAYS - 1) * 86_400
     for resources in copies:
