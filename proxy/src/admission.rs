@@ -17,7 +17,7 @@ use crate::cold_start::Creator;
 use crate::local::{self, Decision, Grant};
 use crate::options::Options;
 use crate::provider::request::{Request, Tokens};
-use crate::provider::{maximum, work};
+use crate::provider::{earmark, maximum};
 use crate::rejection::Rejection;
 use crate::resources::Resource;
 use crate::state::Proxy;
@@ -158,7 +158,7 @@ async fn admit_load(
                 Err(error) if error.is_unavailable() && choice != OnUnavailable::Deny => {
                     mark_down(proxy, resource, &error)
                 }
-                Err(mut error) if error.needs_price() && work::priced_by(request) == Some(&[]) => {
+                Err(mut error) if error.needs_price() && request.priced_by() == Some(&[]) => {
                     error.message +=
                         " A background response needs a maximum: set max_output_tokens.";
                     return Err(error);
@@ -189,9 +189,8 @@ fn acquire_body(
     (body.wait_ms, body.priority) = (millis(wait), place.priority.into());
     body.metadata.clone_from(metadata);
     body.lane.clone_from(&place.lane);
-    body.earmark =
-        work::earmark(request, load, &resource.estimates.lock(), place.lane_or_default());
-    body.priced_by = work::priced_by(request).map(<[String]>::to_vec);
+    body.earmark = earmark::of(request, load, &resource.estimates.lock(), place.lane_or_default());
+    body.priced_by = request.priced_by().map(<[String]>::to_vec);
     body.paid.clone_from(paid);
     body
 }

@@ -15,7 +15,7 @@ use super::quota::{self, Context, Quota};
 use super::request::{Endpoint, Prompt, Request, Tokens};
 use super::time::MINUTE_MS;
 use super::usage::Usage;
-use super::{DATA, errors, header, time, work};
+use super::{DATA, errors, header, time};
 
 /// The way in which an attempt ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -201,9 +201,10 @@ impl Attempt {
 
     /// Returns the complete bill of a request that may have been served.
     fn items(&self, reading: &Reading, guess: Option<Tokens>) -> Option<Items> {
-        let bill = &reading.bill;
+        let (bill, Request { characters, body_bytes, .. }) = (&reading.bill, &self.request);
         if bill.counts.values().all(|count| *count == 0)
-            && let Some((known, guessed)) = work::units(&self.request, bill.seconds)
+            && let Some(work) = self.request.paid_work()
+            && let Some((known, guessed)) = work.units(*characters, *body_bytes, bill.seconds)
         {
             return bill.items(known, &guessed);
         }

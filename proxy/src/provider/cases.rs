@@ -20,7 +20,7 @@ use super::limits::{Definition, Limits};
 use super::maximum::reserve;
 use super::request::{Request, Tokens};
 use super::usage::Usage;
-use super::{Provider, stream_usage, work};
+use super::{Provider, earmark, stream_usage};
 
 static FILE: LazyLock<Value> = LazyLock::new(|| {
     serde_json::from_str(include_str!("../../../sdk/conformance/provider_cases.json")).unwrap()
@@ -296,8 +296,8 @@ fn bills_match_the_shared_cases() {
 fn earmarks_and_needed_prices_match_the_shared_cases() {
     for case in cases("acquires").iter().filter(|case| case["given"].is_null()) {
         let request = request(case, &body(case, "request"));
-        let earmark = work::earmark(&request, first_estimate(&request), &Estimates::default(), "a");
-        let seen = json!([earmark, work::priced_by(&request)]);
+        let earmark = earmark::of(&request, first_estimate(&request), &Estimates::default(), "a");
+        let seen = json!([earmark, request.priced_by()]);
         assert_eq!(seen, json!([case["earmark"], case["priced_by"]]), "{case}");
     }
 }
@@ -371,7 +371,7 @@ fn run_step(
     let mut seen = json!({"load": request.load(load)});
 
     let lane = step["lane"].as_str().unwrap_or("default");
-    seen["earmark"] = json!(work::earmark(&request, load, estimates, lane));
+    seen["earmark"] = json!(earmark::of(&request, load, estimates, lane));
 
     let mut attempt = Attempt::new(request, load);
     attempt.is_priced = lease == "priced";

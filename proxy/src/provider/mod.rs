@@ -2,21 +2,22 @@
 //! `sdk/conformance/providers.md` defines the meaning of that data.
 //!
 //! ```text
-//!   request.rs   the model and the prompt of a request
-//!   estimate.rs  its load, learned per resource
-//!   work.rs      its cost beyond that load: the earmark, and work that needs a price
-//!   stream_usage.rs  the request for a chat stream's usage
-//!   evidence.rs  whether the provider counts the maximum output
-//!   caps.rs      the largest load that a resource can grant
-//!   attempt.rs   the feedback for one request and its response
-//!   feedback.rs  the report that carries it
-//!   meter.rs     the events of a response body
-//!   usage.rs     the token counts in an event
-//!   bill.rs      the same counts, as the provider bills them
-//!   counters.rs  the further dimensions of a bill, such as searches, and its service tier
-//!   errors.rs    the outcome and the delay of an error
-//!   bedrock.rs   the paths and binary streams of Amazon Bedrock
-//!   quota.rs     rate-limit headers, and the limits that they apply to
+//!   request.rs       the model and the prompt of a request
+//!   estimate.rs      its load, learned per resource
+//!   earmark.rs       the most that it can use
+//!   work.rs          paid work that is not counted in tokens
+//!   stream_usage.rs  asking a chat stream for its usage
+//!   evidence.rs      whether the provider counts the maximum output
+//!   caps.rs          the largest load that a resource can grant
+//!   attempt.rs       the feedback for one request and its response
+//!   feedback.rs      the report that carries it
+//!   meter.rs         the events of a response body
+//!   usage.rs         the token counts in an event
+//!   bill.rs          the same counts, as the provider bills them
+//!   counters.rs      a bill's further dimensions, such as searches, and its service tier
+//!   errors.rs        the outcome and the delay of an error
+//!   bedrock.rs       the paths and binary streams of Amazon Bedrock
+//!   quota.rs         rate-limit headers, and the limits that they apply to
 //! ```
 
 pub mod attempt;
@@ -27,6 +28,7 @@ mod caps;
 mod cases;
 mod counters;
 mod decode;
+pub mod earmark;
 mod errors;
 pub mod estimate;
 mod evidence;
@@ -43,7 +45,7 @@ pub mod stream_usage;
 mod sweep;
 mod time;
 mod usage;
-pub mod work;
+mod work;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

@@ -108,7 +108,7 @@ pub struct Request {
     pub body_bytes: Option<u64>,
     /// True if the body asks for a stream.
     pub(super) is_stream: bool,
-    pub(super) work: Option<&'static Work>,
+    work: Option<&'static Work>,
     /// The code points of the text to speak, if the request is for speech.
     pub(super) characters: u64,
     /// Present for [`Endpoint::Generate`] and [`Endpoint::Embed`].
@@ -177,6 +177,16 @@ impl Request {
     /// Returns the model under which paid work takes its lease if it names none. It is optional.
     pub fn stand_in_model(&self) -> Option<&'static str> {
         self.work.map(|_| DATA.billing.unknown_model.as_str())
+    }
+
+    /// A request to a provider without a format has none, because it is priced by its load of 1.
+    pub(super) fn paid_work(&self) -> Option<&'static Work> {
+        self.work.filter(|_| self.provider.format().is_some())
+    }
+
+    /// Returns the prices of which a resource with a budget of money needs one.
+    pub fn priced_by(&self) -> Option<&'static [String]> {
+        Some(&self.paid_work()?.priced_by)
     }
 
     /// Returns the load to acquire for an estimate.
