@@ -97,7 +97,8 @@ pub use model::outcome::{
 pub use model::patch::{
     FeedbackPatch, LanePatch, LeasePatch, LimitPatch, Patch, QueuePatch, ResourcePatch,
 };
-pub use model::price::{Prices, SPEND, Unpriced, base_of};
+pub use model::price::{Prices, SPEND};
+pub use model::pricing::{Unpriced, base_of};
 pub use model::recovery::{LostNode, NameSample, RegionRestore};
 pub use model::spec::{
     Algorithm, Cost, Grants, InvalidResource, Kind, LeaseSpec, LimitDraft, LimitSpec, QueueSpec,

@@ -46,7 +46,7 @@ pub fn unpriced(reply: &Reply, has_used: bool) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!("The lease keeps the spend that was charged, because {why}."))
+    Some(format!("The lease keeps at least the spend that was charged, because {why}."))
 }
 
 /// Warns about a definition that was put or patched. `without_cost` are the limits that the request

@@ -7,13 +7,13 @@ use crate::lease::transitions::Submission;
 use crate::model::command::{Acquire, NO_CALL};
 use crate::model::event::{EventKind, Rejection};
 use crate::model::ids::{LeaseSeq, ResourceId};
-use crate::model::name::LaneName;
+use crate::model::name::{DEFAULT_LANE, LaneName};
 use crate::model::outcome::{LeaseState, Outcome, Refusal, Reply};
+use crate::model::payer::Payer;
 use crate::state::admission::Request;
-use crate::state::admission::budget::Payer;
 use crate::state::admission::terms::Terms;
 use crate::state::lanes::Lane;
-use crate::state::lease::{DEFAULT_LANE, LeaseStage};
+use crate::state::lease::LeaseStage;
 use crate::state::resource::ResourceRef;
 use crate::state::store::indexes::Retained;
 use crate::state::violation::InvariantViolation;
@@ -80,6 +80,10 @@ impl State {
                     // Leaving this queue out must not shorten the wait in the others.
                     wait_ms = wait_ms.max(terms.wait_ms);
                     *refusal
+                }
+                // Another member would serve the request at someone else's cost, or at nobody's.
+                Err(refusal) if refusal.lacks_tenant() => {
+                    return Err(self.refuse(entry, id, acquire, refusal)?);
                 }
                 Err(refusal) => refusal,
             };

@@ -12,7 +12,7 @@ use crate::model::ids::LeaseSeq;
 use crate::model::level::Level;
 use crate::model::load::{Load, find_dimension};
 use crate::model::name::ResourceName;
-use crate::model::price::base_of;
+use crate::model::pricing::base_of;
 use crate::model::spec::TrueUp;
 use crate::state::admission::budget::Amounts;
 use crate::state::bill::{Bill, BudgetCharge};
@@ -203,7 +203,9 @@ impl State {
 /// Returns true if the provider has throttled a lease, and no report has any output.
 fn is_waived(lease: &LeaseRecord, report: UsageReport<'_>, level: Level) -> bool {
     let reports = || report.used.into_iter().chain(report.billed);
-    let qualified = reports().flat_map(Load::dimensions).filter_map(|(name, units)| {
+    let totals = lease.progress.iter().flat_map(|progress| &progress.usage.dimensions);
+    let all = reports().flat_map(Load::dimensions).chain(totals.map(|(name, n)| (name, *n)));
+    let qualified = all.filter_map(|(name, units)| {
         (level.itemizes_bills() && base_of(name.as_str()) == Some("output")).then_some(units)
     });
     let outputs = reports().filter_map(|load| load.dimension("output")).chain(qualified);
@@ -223,7 +225,12 @@ impl Bill {
         let (price, unpriced) = match priced.unwrap_or(Ok(charged)) {
             Ok(price) if kind == ReportKind::Final => (price, None),
             Ok(price) => (price.max(charged), None),
-            Err(part) => (charged, Some(part)),
+            // The charge stands for the part without a price, but the rest may already cost more.
+            Err(part) => {
+                let usage = usage.filter(|_| level.itemizes_bills());
+                let least = usage.map_or(0, |usage| self.prices.spend_at_least(usage, level));
+                (charged.max(least), Some(part))
+            }
         };
         (self.spend, self.unpriced) = (Some(price.max(self.floor).min(caps::LOAD_MAX)), unpriced);
     }

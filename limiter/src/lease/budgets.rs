@@ -12,9 +12,10 @@ use crate::model::level::Level;
 use crate::model::load::Load;
 use crate::model::name::{LimitName, ResourceName};
 use crate::model::outcome::{BudgetFault, BudgetRefusal, Refusal};
+use crate::model::payer::Payer;
 use crate::model::price::{Prices, SPEND};
 use crate::model::spec::{ResourceSpec, TrueUp};
-use crate::state::admission::budget::{Amounts, Payer};
+use crate::state::admission::budget::Amounts;
 use crate::state::bill::{Bill, BudgetCharge, BudgetCharges, Earmark};
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
@@ -49,7 +50,7 @@ impl State {
         let earmark = payer.terms.earmark.as_ref();
         let most = earmark.filter(|_| !spec.budgets.is_empty() && matches!(load, Load::Map(_)));
         let most = most.map(|most| load.raised_to(most)).map(|most| {
-            let spend = spend.map(|_| spec.prices.spend_of_earmark(&most, level));
+            let spend = spend.map(|_| spec.prices.spend_at_least(&most, level));
             (most, spend)
         });
         let mut quote = Box::new(Quote {
@@ -74,7 +75,7 @@ impl State {
                     let mut fault = record.budget_fault(amounts, entry.now);
                     if !is_shadow {
                         quote.enforced += 1;
-                        fault = fault.or_else(|| missing_price(&spec.prices, &record.spec, payer));
+                        fault = missing_price(&spec.prices, &record.spec, payer).or(fault);
                         if let (Some((most, spend)), None) = (&quote.most, &earmarked) {
                             let most = Amounts::of_request(most, *spend, &spec.prices);
                             let budget_name = || record.name.to_string();

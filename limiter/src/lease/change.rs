@@ -32,19 +32,7 @@ impl State {
         meta.resources_made += 1;
         let id = ResourceId(meta.resources_made);
 
-        let mut record = ResourceRecord {
-            name,
-            version: 0,
-            effective_index: entry.index,
-            spec: Arc::default(),
-            counters: Box::default(),
-            limits_made: 0,
-            sweep: None,
-            deleted: false,
-            pause: None,
-            sharing: None,
-        };
-        record.edit_sharing(|sharing| sharing.role = role);
+        let record = ResourceRecord::without_limits(name, entry.index, role);
         self.indexes.add_resource(id, &record);
         let record = self.records.changes.create(id.key(), record);
         self.records.resources.insert(id, Resource::from(record));

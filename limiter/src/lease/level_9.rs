@@ -7,7 +7,8 @@ use crate::model::command::{Basis, Release};
 use crate::model::level::{LEVEL_EDITS, Level};
 use crate::model::load::Load;
 use crate::model::name::LimitName;
-use crate::model::price::{Prices, base_of};
+use crate::model::price::Prices;
+use crate::model::pricing::base_of;
 use crate::state::State;
 
 impl State {

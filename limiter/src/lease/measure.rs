@@ -11,7 +11,7 @@ use crate::model::command::Basis;
 use crate::model::ids::LeaseSeq;
 use crate::model::load::Load;
 use crate::model::name::LimitName;
-use crate::model::price::{Prices, Unpriced};
+use crate::model::price::Prices;
 use crate::state::State;
 use crate::state::bill::Bill;
 use crate::state::lease::LeaseRecord;
@@ -64,21 +64,14 @@ impl State {
     ) -> Result<Measure, InvariantViolation> {
         let lease = self.records.lease(seq)?;
         let is_complete = report.is_complete(lease, usage);
-        let bill = lease.bill.as_deref().filter(|_| self.level().itemizes_bills());
+        let bill = lease.bill.as_deref().filter(|it| self.level().itemizes_bills() && !it.is_paid);
         let Some((bill, spend)) = bill.and_then(|bill| Some((bill, bill.spend?))) else {
-            return Ok(Measure::whole(is_complete));
-        };
-        if bill.is_paid {
             return Ok(Measure::whole(is_complete && report.details().estimated_part.is_none()));
-        }
+        };
         let known = report.known(lease, usage, is_complete);
-        let measure = match (report.details().spend, &bill.unpriced) {
-            (Some(_), _) => report.measure_stated(spend, known),
-            (None, Some(Unpriced::Dimension(name))) => {
-                Measure { unpriced: [name.clone()].into(), ..Measure::default() }
-            }
-            (None, Some(_)) => Measure::default(),
-            (None, None) => report.measure_priced(&bill.prices, spend, known, usage, is_complete),
+        let measure = match report.details().spend {
+            Some(_) => report.measure_stated(spend, known),
+            None => report.measure_priced(&bill.prices, spend, known, usage, is_complete),
         };
         let estimated_spend = measure.estimated_part_of(Some(spend));
         if estimated_spend > 0 {

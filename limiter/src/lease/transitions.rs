@@ -255,7 +255,8 @@ impl State {
         if self.records.lease(seq)?.terms.is_some() {
             let lease = self.records.edit_lease(seq)?;
             if lease.terms.take().is_some_and(|terms| terms.paid.is_some()) {
-                lease.bill.iter_mut().for_each(|bill| bill.is_paid = true);
+                // Even without prices, its release could state a spend.
+                lease.bill.get_or_insert_default().is_paid = true;
             }
         }
         Ok(())

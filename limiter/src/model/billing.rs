@@ -7,6 +7,9 @@ use crate::model::load::Load;
 use crate::model::name::{PriceKey, ResourceName};
 use crate::model::numbers::{Bounds, OutOfBounds};
 
+/// The dimensions that an earmark may have although its load lacks them.
+const UNITS_OF_TEXT: [&str; 5] = ["input", "output", "input_tokens", "output_tokens", "characters"];
+
 /// The terms of an acquire for its budgets. They do not tell one request from another, so a retry is
 /// recognized also if the feature level has risen meanwhile.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,8 +48,19 @@ impl BillTerms {
         (self != *Self::NONE).then(|| Box::new(self))
     }
 
-    pub(crate) fn validate(&self) -> Result<(), OutOfBounds> {
+    pub(crate) fn validate(&self, load: &Load) -> Result<(), OutOfBounds> {
         validate_map("earmark", self.earmark.as_ref())?;
+        if self.earmark.is_some() && matches!(load, Load::Scalar(_)) {
+            return Err(OutOfBounds("earmark needs a load with dimensions".to_owned()));
+        }
+        // A mistyped dimension would hold nothing back.
+        for (name, _) in self.earmark.iter().flat_map(Load::dimensions) {
+            if !UNITS_OF_TEXT.contains(&name.as_str()) && load.dimension(name.as_str()).is_none() {
+                return Err(OutOfBounds(format!(
+                    "earmark has the dimension {name}, which load lacks: correct it, or add it to load with 0"
+                )));
+            }
+        }
         validate_list("priced_by", self.priced_by.as_deref(), caps::PRICES_MAX)?;
         validate_list("paid", self.paid.as_deref(), caps::PAID_BUDGETS_MAX)
     }

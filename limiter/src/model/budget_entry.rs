@@ -16,7 +16,6 @@ use crate::caps;
 use crate::model::level::{LEVEL_BUDGETS, LEVEL_EDITS};
 use crate::model::name::{BadName, LaneName, ResourceName, check, is_encoded};
 use crate::model::numbers::Metadata;
-use crate::model::outcome::BudgetFault;
 
 /// Begins the stored form of an entry that needs level 10. No name has this character.
 const MARK: char = '!';
@@ -29,6 +28,14 @@ const WHY: &str = "must be a resource name, or the start of one followed by {lan
 /// An entry of `budgets`: a resource name, which may have placeholders after a prefix.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BudgetEntry(ArcStr);
+
+/// The reason why an entry gives a request no name.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Unnamed {
+    /// The request lacks this field, `lane` or `metadata.KEY`.
+    Missing(String),
+    Empty,
+}
 
 /// A placeholder, and the text between it and the next one.
 struct Placeholder<'a> {
@@ -111,6 +118,11 @@ impl BudgetEntry {
         self.placeholders().fold(start, |text, it| format!("{text}{{{}}}{}", it.field, it.after))
     }
 
+    /// The fields without a fallback, each `lane` or `metadata.KEY`.
+    pub fn required(&self) -> impl Iterator<Item = &str> {
+        self.placeholders().filter(|it| it.fallback.is_none()).map(|it| it.field)
+    }
+
     /// The name that a request without a lane and without metadata gets, if fallbacks give it one.
     #[must_use]
     pub fn fallback_name(&self) -> Option<String> {
@@ -122,11 +134,11 @@ impl BudgetEntry {
     ///
     /// # Errors
     /// The request lacks a value that has no fallback, or has an empty one.
-    pub fn expand(
+    pub(crate) fn expand(
         &self,
         lane: Option<&LaneName>,
         metadata: &Metadata,
-    ) -> Result<String, BudgetFault> {
+    ) -> Result<String, Unnamed> {
         let mut name = String::with_capacity(self.0.len() + caps::LANE_NAME_LEN_MAX / 4);
         name.push_str(self.prefix().unwrap_or(self.text()));
         for placeholder in self.placeholders() {
@@ -134,8 +146,8 @@ impl BudgetEntry {
             let encoded = key.and_then(|key| metadata.get(key)).map(|it| ResourceName::encode(it));
             let given = if key.is_some() { encoded.as_deref() } else { lane.map(LaneName::as_str) };
             match given.or(placeholder.fallback) {
-                None => return Err(BudgetFault::Missing { field: placeholder.field.to_owned() }),
-                Some("") => return Err(BudgetFault::BadName),
+                None => return Err(Unnamed::Missing(placeholder.field.to_owned())),
+                Some("") => return Err(Unnamed::Empty),
                 Some(value) => placeholder.write(value, &mut name),
             }
         }
@@ -229,7 +241,7 @@ mod tests {
 
     use super::*;
 
-    fn expand(entry: &str, lane: Option<&str>, user: Option<&str>) -> Result<String, BudgetFault> {
+    fn expand(entry: &str, lane: Option<&str>, user: Option<&str>) -> Result<String, Unnamed> {
         let lane = lane.map(|text| LaneName::new(&ResourceName::encode(text)).unwrap());
         let pairs = BTreeMap::from_iter(user.map(|user| ("user".to_owned(), user.to_owned())));
         BudgetEntry::new(entry).unwrap().expand(lane.as_ref(), &Metadata::new(pairs).unwrap())
@@ -237,12 +249,12 @@ mod tests {
 
     #[test]
     fn a_missing_value_needs_a_fallback() {
-        let missing = |field: &str| Err(BudgetFault::Missing { field: field.to_owned() });
+        let missing = |field: &str| Err(Unnamed::Missing(field.to_owned()));
         let entry = "m:{lane}:{metadata.user=batch}/day";
         assert_eq!(expand(entry, Some("acme"), Some("a:n n")).unwrap(), "m:acme:a:n%20n/day");
         assert_eq!(expand(entry, Some("default"), None).unwrap(), "m:default:batch/day");
         assert_eq!(expand(entry, None, Some("ann")), missing("lane"));
-        assert_eq!(expand(entry, Some("acme"), Some("")), Err(BudgetFault::BadName));
+        assert_eq!(expand(entry, Some("acme"), Some("")), Err(Unnamed::Empty));
         assert_eq!(expand("m:{metadata.user}", Some("acme"), None), missing("metadata.user"));
         assert_eq!(expand("t:{lane=default}", None, None).unwrap(), "t:default");
         assert_eq!(expand("t:{lane}", Some("a:%b"), None).unwrap(), "t:a:%25b");

@@ -417,7 +417,7 @@ impl Acquire {
             }
         }
         self.load.validate().map_err(|bad| OutOfBounds(bad.to_string()))?;
-        self.terms.as_deref().map_or(Ok(()), BillTerms::validate)?;
+        self.terms.as_deref().map_or(Ok(()), |terms| terms.validate(&self.load))?;
         self.priority.check()?;
         self.wait_ms.check()?;
         self.ttl_ms.map_or(Ok(()), TtlMs::check)?;

@@ -464,6 +464,8 @@ pub(super) fn check(what: &'static str, why: &'static str, ok: bool) -> Result<(
     if ok { Ok(()) } else { Err(BadName { what, why: why.into() }) }
 }
 
+pub(crate) static DEFAULT_LANE: LaneName = LaneName::DEFAULT;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -21,7 +21,7 @@ use crate::model::level::{
 use crate::model::load::{Load, Uncounted};
 use crate::model::name::{LaneName, LimitName, NamePattern, Placement, PriceKey, ResourceName};
 use crate::model::numbers::{Metadata, OutOfBounds};
-use crate::model::price::Unpriced;
+use crate::model::pricing::Unpriced;
 use crate::model::spec::{Cost, InvalidResource, ResourceSpec};
 use crate::model::stored::{Anchor, stored, unit_variant};
 use crate::model::time::LogTime;
@@ -261,6 +261,11 @@ impl Refusal {
     #[must_use]
     pub fn budget(&self) -> Option<&str> {
         if let Self::Budget(refusal) = self { Some(&refusal.budget) } else { None }
+    }
+
+    /// Returns true if the request lacks a value that the name of a budget needs.
+    pub(crate) fn lacks_tenant(&self) -> bool {
+        matches!(self, Self::Budget(it) if matches!(it.fault, BudgetFault::Missing { .. }))
     }
 }
 

@@ -16,14 +16,14 @@ use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::lease_id::LeaseId;
 use crate::model::level::{LEVEL_ENDINGS, LEVEL_FAIRNESS};
 use crate::model::load::Load;
-use crate::model::name::{LaneName, LimitName, RequestId, ResourceName};
+use crate::model::name::{DEFAULT_LANE, LaneName, LimitName, RequestId, ResourceName};
 use crate::model::numbers::Metadata;
 use crate::model::outcome::{LeaseState, Refusal};
+use crate::model::payer::Payer;
 use crate::model::spec::ResourceSpec;
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::admission::Request;
-use crate::state::admission::budget::Payer;
 use crate::state::bill::{Bill, Expiry};
 use crate::state::lanes::standing::{Measure, UsageRatio};
 use crate::state::stored::lease::{StoredEnd, StoredLease};
@@ -84,8 +84,6 @@ pub(crate) struct Pool {
     /// The requested TTL, to which the winner applies its default and its maximum.
     pub ttl_ms: Option<u64>,
 }
-
-pub(crate) static DEFAULT_LANE: LaneName = LaneName::DEFAULT;
 
 /// The reports and recharges of a lease since its grant. An expired lease keeps them for a late
 /// release; any other end drops them.

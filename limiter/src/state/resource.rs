@@ -78,6 +78,24 @@ pub(crate) enum Role {
 }
 
 impl ResourceRecord {
+    /// A new record, which has no spec yet.
+    pub(crate) fn without_limits(name: ResourceName, effective_index: u64, role: Role) -> Self {
+        let mut record = Self {
+            name,
+            version: 0,
+            effective_index,
+            spec: Arc::default(),
+            counters: Box::default(),
+            limits_made: 0,
+            sweep: None,
+            deleted: false,
+            pause: None,
+            sharing: None,
+        };
+        record.edit_sharing(|sharing| sharing.role = role);
+        record
+    }
+
     pub(crate) fn instance(&self) -> Option<&Instance> {
         if let Role::Instance(instance) = &self.sharing.as_ref()?.role {
             Some(instance)

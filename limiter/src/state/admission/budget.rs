@@ -2,20 +2,15 @@
 
 use crate::caps;
 use crate::limit::Limit;
-use crate::model::billing::BillTerms;
-use crate::model::budget_entry::BudgetEntry;
-use crate::model::command::Acquire;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::load::Load;
-use crate::model::name::LaneName;
-use crate::model::numbers::Metadata;
+use crate::model::name::DEFAULT_LANE;
 use crate::model::outcome::{Blocked, BudgetFault, BudgetRefusal};
 use crate::model::price::{Prices, SPEND};
 use crate::model::spec::Cost;
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::admission::Request;
-use crate::state::lease::DEFAULT_LANE;
 use crate::state::resource::Resource;
 
 /// A load or a report, as budgets see it.
@@ -23,37 +18,6 @@ use crate::state::resource::Resource;
 pub(crate) struct Amounts<'a> {
     pub load: Option<&'a Load>,
     pub spend: Option<u64>,
-}
-
-/// The parts of a request that select its budgets.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Payer<'a> {
-    /// `None` if the request names no lane, not even the default one.
-    pub lane: Option<&'a LaneName>,
-    pub metadata: &'a Metadata,
-    pub terms: &'a BillTerms,
-}
-
-impl<'a> Payer<'a> {
-    pub fn new(
-        lane: Option<&'a LaneName>,
-        metadata: &'a Metadata,
-        terms: Option<&'a BillTerms>,
-    ) -> Self {
-        let terms = terms.unwrap_or(BillTerms::NONE);
-        Self { lane: lane.or(terms.names_default_lane.then_some(&DEFAULT_LANE)), metadata, terms }
-    }
-
-    pub fn of(acquire: &'a Acquire) -> Self {
-        Self::new(acquire.lane.as_ref(), &acquire.metadata, acquire.terms.as_deref())
-    }
-
-    /// The name of its budget under an entry; `None` if another lease has charged that budget.
-    pub fn budget(self, entry: &BudgetEntry) -> Option<Result<String, BudgetFault>> {
-        let name = entry.expand(self.lane, self.metadata);
-        let mut paid = self.terms.paid.iter().flatten();
-        (!paid.any(|paid| name.as_deref() == Ok(paid.as_str()))).then_some(name)
-    }
 }
 
 impl<'a> Amounts<'a> {

@@ -15,12 +15,13 @@ use crate::model::edit::Edit;
 use crate::model::hash::stored_of;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::name::{Placement, ResourceName};
-use crate::model::outcome::{ResourceUsage, ResourceView};
+use crate::model::outcome::{LimitUsage, ResourceUsage, ResourceView};
 use crate::model::patch::Patch;
+use crate::model::payer::Payer;
 use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::admission::budget::Payer;
+use crate::state::resource::{ResourceRecord, Role};
 
 /// Returns the number and the remaining milliseconds of the period that is current some milliseconds
 /// after the end of another. The core knows no dates.
@@ -304,6 +305,27 @@ impl State {
         let limits = resource.limits().map(|limit| limit.view(now)).collect();
         let usage = ResourceUsage { paused: resource.paused(now), limits, ..Default::default() };
         Some((resource.view(now), usage))
+    }
+
+    /// The spec and the usage that a request would find in a copy, if it came with this view. `None` if
+    /// it would find no copy.
+    #[must_use]
+    pub fn copy_after(
+        &self,
+        view: &BudgetView,
+        now: LogTime,
+    ) -> Option<(Arc<ResourceSpec>, Vec<LimitUsage>)> {
+        let mut record = match self.find_copy(view.name.as_str()) {
+            Some(id) => (*self.records.resources.get(id)?.record).clone(),
+            None if view.index < self.records.meta.reports.floor => return None,
+            None => {
+                ResourceRecord::without_limits(view.name.clone(), 0, Role::Copy(Box::default()))
+            }
+        };
+        record.follow(view, now, self.level());
+        let is_usable = !record.copy()?.is_gone && !self.defines(view.name.as_str());
+        let limits = record.limits().map(|limit| limit.view(now)).collect();
+        is_usable.then(|| (record.spec.clone(), limits))
     }
 }
 

@@ -94,9 +94,13 @@ impl State {
         let (resource, lane) = pair;
         let key = UsageKey { resource, lane, day: posting.day };
         let daily = posting.daily.and_then(|target| self.find_row(&key, RowKind::Day, target));
-        let month = |target| self.find_row(&key, RowKind::Month, target);
-        // A lease without prices reaches its month if its daily row is rolled up later.
+        // A lease without prices reaches its month if its daily row is rolled up later, or right now
+        // because its release states a spend.
         let own = daily.filter(|_| posting.daily == Some(Target::Own));
+        if let (Some(id), None, Some(_)) = (own, old.spend, new.spend) {
+            self.roll_up(id);
+        }
+        let month = |target| self.find_row(&key, RowKind::Month, target);
         let own = own.and_then(|id| self.records.usage.get(id));
         let monthly = match posting.monthly {
             Some(target) => month(target),

@@ -6,12 +6,11 @@ use crate::collections::live;
 use crate::limit::Limit;
 use crate::model::command::Acquire;
 use crate::model::ids::ResourceId;
-use crate::model::name::ResourceName;
+use crate::model::name::{DEFAULT_LANE, ResourceName};
 use crate::model::outcome::LimitUsage;
+use crate::model::payer::Payer;
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::admission::budget::Payer;
-use crate::state::lease::DEFAULT_LANE;
 use crate::state::resource::ResourceRecord;
 
 /// The usage of the limits that decide a request.
