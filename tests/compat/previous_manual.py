@@ -37,6 +37,7 @@ class Break(NamedTuple):
 CACHE_READ = "New or changed prices with `input` and `output` need `cache_read`"
 CREATE = "fail for an instance that does not exist"
 DISCARD = "Add `--discard-usage` or `discard_usage=true` where you mean that"
+FALLBACK = "Give all work a lane, or write `{lane=default}` in your files"
 BREAKS = [
     Break(
         CACHE_READ,
@@ -62,6 +63,8 @@ BREAKS = [
         "(?m)^ratequeue (template delete tenants|resource delete tenant:acme)$",
         r"\g<0> --discard-usage",
     ),
+    Break(FALLBACK, "docs/budgets.md tests/docs/test_recipes.py", r"(?<=\w:\{)lane(?=\})", "lane=default"),
+    Break("Read the columns by their titles", "docs/costs.md", r"(?m)(ESTIMATED_SPEND|=300  0\.007)$", r"\1 ..."),
     Break("A `version` may start above 1", "docs/sharing.md", r"(team:\w+ +local +)1 ", r"\1... "),
     Break("unless you hold it with", "docs/clients/command-line.md", r"(?m)(1,2,3 +- +)9$", r"\g<1>10"),
 ]
