@@ -55,8 +55,8 @@ pub struct TemplateStats {
     pub fullest: Vec<InstanceStats>,
     /// The paused ones: manual pauses first, and then by name.
     pub paused: Vec<InstanceStats>,
-    /// The `cursor` for the next page of both lists, or `null` on the last page. If the node no longer
-    /// has the scan by then, the further pages list everything by name, and so repeat some entries.
+    /// The `cursor` for the next page of both lists, or `null` on the last page. If the scan cannot
+    /// serve that page, the further pages list everything by name, and so repeat some entries.
     pub next_cursor: Option<String>,
 }
 

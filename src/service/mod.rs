@@ -57,7 +57,7 @@ pub use lists::{Page, PageQuery, ResourceQuery};
 pub use peers::{ApiHandler, peer_handler};
 pub use router::Attempt;
 pub use stats::{ResourceStatus, SeriesQuery, SeriesReport};
-pub use template_stats::{Examined, Scan};
+pub use template_stats::{Examined, StatsCursor, StatsPage, StatsQuery};
 pub use templates::template_view;
 pub use usage::UsageReport;
 

@@ -7,9 +7,10 @@ use ratequeue_limiter::{
 };
 use ratequeue_raft::Group;
 
-use super::error::ServiceError;
+use super::error::{Cause, ServiceError};
 use super::router::{Attempt, RequestKind, Router};
 use super::{Decided, RequestContext, Routed, Service};
+use crate::node::Member;
 
 /// The usage of a resource's limits, and of the lane that was asked for.
 #[derive(Debug)]
@@ -17,10 +18,13 @@ pub struct UsageReport {
     pub limits: Vec<LimitUsage>,
     pub spec: Arc<ResourceSpec>,
     pub lane: Option<LaneLimits>,
+    /// True if it comes from this region's copy of a global budget.
+    pub is_stale: bool,
 }
 
 impl Service {
     /// Reads the usage linearizably. A lane or an instance that is not in use has none.
+    /// Without the global group, a budget with regional copies is read from this region's copy.
     ///
     /// # Errors
     /// The resource does not exist, and no template matches its name.
@@ -39,7 +43,14 @@ impl Service {
             self.node.stats.complete(group.name(), name, &mut report.limits);
             Ok((report, None))
         };
-        self.keep_resource_in_region(name, router.by_resource(name, read).await)
+        let attempt = router.by_resource(name, read).await;
+        if attempt.as_ref().is_err_and(|error| matches!(*error.cause, Cause::Unavailable(_)))
+            && let Some(member) = self.node.member()
+            && let Some(report) = Box::pin(read_copy(member, name, lane)).await
+        {
+            return Ok(Routed::Local(Decided::new(report, &member.region, None)));
+        }
+        self.keep_resource_in_region(name, attempt)
     }
 
     /// Sets the usage, and reads the result.
@@ -72,6 +83,24 @@ impl Service {
     }
 }
 
+/// Returns the usage of a global budget that this region enforces, if it enforces any.
+async fn read_copy(
+    member: &Member,
+    name: &ResourceName,
+    lane: Option<&LaneName>,
+) -> Option<UsageReport> {
+    let has_copies = member.keeps_copies(&member.region) && member.view_of(name).spec.is_some();
+    has_copies.then_some(())?;
+    // A node that has lost its region too fails, so that the client tries another node.
+    member.region.read_barrier().await.ok()?;
+    let view = member.view_of(name);
+    let (spec, limits) = member.region.read_now(|state, now| state.copy_after(&view, now))?;
+    // A copy counts no lanes.
+    let is_complete = lane.is_none() || spec.lanes.is_empty();
+    let lane = lane.map(|_| LaneLimits::default());
+    is_complete.then_some(UsageReport { limits, spec, lane, is_stale: true })
+}
+
 pub(super) fn read_usage(
     group: &Group,
     name: &ResourceName,
@@ -81,7 +110,7 @@ pub(super) fn read_usage(
         let spec = state.resource(name).or_else(|| state.template_of(name))?.spec;
         let (limits, parts) =
             state.limits_and_lane(name, lane.unwrap_or(&LaneName::DEFAULT), now)?;
-        Some(UsageReport { limits, spec, lane: lane.map(|_| parts) })
+        Some(UsageReport { limits, spec, lane: lane.map(|_| parts), is_stale: false })
     });
     report.ok_or_else(|| ServiceError::resource_not_found(name))
 }

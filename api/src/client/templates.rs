@@ -1,9 +1,12 @@
 //! Creating, changing and reading templates.
 
+use std::collections::BTreeSet;
+
 use reqwest::Method;
 use serde::Serialize;
 
 use super::{Client, ClientError, EditOptions, param};
+use crate::caps::PAGE_ITEMS_MAX;
 use crate::error::ErrorCode;
 use crate::path;
 use crate::resource::List;
@@ -75,7 +78,43 @@ impl Client {
         name: &str,
         limit: u64,
     ) -> Result<TemplateStats, ClientError> {
-        self.get(&format!("{}/stats?limit={limit}", template_path(name))).await
+        self.template_stats_page(name, None, limit, None).await
+    }
+
+    /// Like [`Client::template_stats`], for the instances that have used at least this fraction of a
+    /// limit, and from the `next_cursor` of the previous page on.
+    pub async fn template_stats_page(
+        &self,
+        name: &str,
+        min_utilization: Option<f64>,
+        limit: u64,
+        cursor: Option<&str>,
+    ) -> Result<TemplateStats, ClientError> {
+        let min = min_utilization.map(|fraction| fraction.to_string());
+        let (min, cursor) = (param("min_utilization", min.as_deref()), param("cursor", cursor));
+        self.get(&format!("{}/stats?limit={limit}{min}{cursor}", template_path(name))).await
+    }
+
+    /// Joins all pages of [`Client::template_stats_page`]. Each list has an instance once.
+    pub async fn all_template_stats(
+        &self,
+        name: &str,
+        min_utilization: Option<f64>,
+    ) -> Result<TemplateStats, ClientError> {
+        let mut all = self.template_stats_page(name, min_utilization, PAGE_ITEMS_MAX, None).await?;
+        while let Some(cursor) = all.next_cursor.take() {
+            let page = self
+                .template_stats_page(name, min_utilization, PAGE_ITEMS_MAX, Some(&cursor))
+                .await?;
+            all.fullest.extend(page.fullest);
+            all.paused.extend(page.paused);
+            all.next_cursor = page.next_cursor;
+        }
+        for list in [&mut all.fullest, &mut all.paused] {
+            let mut seen = BTreeSet::new();
+            list.retain(|instance| seen.insert(instance.name.clone()));
+        }
+        Ok(all)
     }
 
     /// Returns one page of templates, ordered by name.

@@ -25,7 +25,8 @@ pub struct GetParams {
 /// Get the usage of a resource or a lane
 ///
 /// The read is linearizable. It also works for a lane or an instance of a template that is not in
-/// use, and creates neither.
+/// use, and creates neither. A region that cannot reach the global group reads a budget with regional
+/// copies from its copy, and marks the response as `stale`.
 #[utoipa::path(
     get, path = "/v1/resources/{name}/usage", operation_id = "getUsage", tag = "resources",
     params(("name" = String, Path), GetParams),
@@ -84,6 +85,7 @@ fn usage_response(name: &ResourceName, report: &UsageReport, warnings: Vec<Strin
     usage.limits = wire_limits(name, &report.limits, &report.spec);
     usage.resets_in_ms = resets_in_ms(&report.limits);
     usage.regional_copies = report.spec.regional_copies;
+    usage.stale = report.is_stale;
     usage.lane = report.lane.as_ref().map(convert::lanes::limits);
     usage.warnings = warnings;
     json_response(&usage)

@@ -29,7 +29,7 @@ pub async fn cli(cluster: &Cluster, node: u64, args: &str) -> std::process::Outp
 }
 
 /// Starts three regions with one node each, and applies [`TENANTS_YAML`].
-async fn with_tenants() -> Cluster {
+pub async fn with_tenants() -> Cluster {
     let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     for (node, _) in MODELS {
         let is_raised = async || cluster.at(node).is_at_max_level().await.then_some(());
@@ -57,7 +57,9 @@ pub async fn request(client: &Client, model: &str) -> ApiResponse {
 pub async fn await_spend(client: &Client, units: u64) {
     let is_counted = async || {
         let usage = client.get("/v1/resources/tenant:acme/usage").await.body;
-        (usage["limits"]["spend_per_month"]["used"] == units * 1_000_000).then_some(())
+        let is_current = usage["stale"] != true;
+        (is_current && usage["limits"]["spend_per_month"]["used"] == units * 1_000_000)
+            .then_some(())
     };
     eventually("the global budget has the spend", is_counted).await;
 }
