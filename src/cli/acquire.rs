@@ -46,7 +46,8 @@ pub struct Acquire {
     #[arg(required = true, value_delimiter = ',', value_parser = resource_name, add = resource_names(), value_name = "RESOURCE")]
     resources: Vec<String>,
     /// Lane to queue in, such as a tenant or a kind of traffic; any text, which is percent-encoded
-    /// where necessary [default: default]
+    /// where necessary. Without it, the request queues in the lane `default`, but a budget with {lane}
+    /// in its name rejects it
     #[arg(long, value_parser = lane_id, value_name = "NAME")]
     lane: Option<String>,
     /// Text to attach to the lease, which may select a budget, such as user=ann (repeatable)

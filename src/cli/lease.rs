@@ -74,11 +74,14 @@ pub struct Release {
     /// the spend [default: --used]
     #[arg(long, value_parser = parse_billed, value_name = "NAME=N,...")]
     billed: Option<BTreeMap<String, u64>>,
+    /// Cost of the work in whole currency, such as 0.25 [default: the price of the usage]
+    #[arg(long, value_parser = money::parse, value_name = "AMOUNT")]
+    spend: Option<u64>,
     /// Mark the usage as a guess, so that its spend is shown as estimated
     #[arg(long)]
     estimated: bool,
     /// The work never started: refund the lease and bill nothing, unless it was extended
-    #[arg(long, conflicts_with_all = ["used", "billed", "estimated"])]
+    #[arg(long, conflicts_with_all = ["used", "billed", "spend", "estimated"])]
     unused: bool,
     #[command(flatten)]
     server: Server,
@@ -148,7 +151,7 @@ impl Release {
     async fn run(self) -> Result<Exit, Failed> {
         let client = self.server.client()?;
         let mut report = Report::default();
-        (report.used, report.billed) = (self.used, self.billed);
+        (report.used, report.billed, report.spend) = (self.used, self.billed, self.spend);
         report.estimated = self.estimated.then_some(true);
         let mut failures = Failures::default();
         for id in &self.ids {

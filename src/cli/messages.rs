@@ -105,8 +105,13 @@ fn advice(problem: &Problem) -> Option<&'static str> {
     use ErrorCode::{LeaseNotFound, ResourceNotFound, Unauthenticated};
 
     let code = problem.code;
-    if problem.budget.is_some() {
-        let exists = problem.field.as_deref() == Some("regional_copies");
+    let field = problem.field.as_deref().unwrap_or_default();
+    if problem.budget.is_some() && field == "lane" {
+        Some("Pass the tenant with --lane.")
+    } else if problem.budget.is_some() && field.starts_with("metadata.") {
+        Some("Pass the value with --metadata KEY=VALUE.")
+    } else if problem.budget.is_some() {
+        let exists = field == "regional_copies";
         (code == ResourceNotFound && !exists).then_some(
             "Create the budget with `ratequeue template create` or `ratequeue resource create`.",
         )

@@ -175,7 +175,7 @@ async fn leases_events_and_errors_show_budgets_and_spend() {
     let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines();
     // Cause events until one arrives, which shows that the stream is open.
     while timeout(Duration::from_millis(200), lines.next_line()).await.is_err() {
-        client.granted("llm", json!({"load": {"input": 0}})).await;
+        client.granted("llm", json!({"lane": "probe", "load": {"input": 0}})).await;
     }
 
     // The load costs 1,000 * 2.50 + 500 * 10 = 7,500 millionths, of the tenant's 10,000.

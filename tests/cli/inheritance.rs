@@ -445,7 +445,7 @@ async fn doctor_names_the_overrides_from_level_9_that_lack_budgets_or_prices() {
         ok(&node.client, line).await;
     }
     assert_eq!(findings(&node.client).await, [""; 0]);
-    assert_eq!(get(&node.client, "m:tuned").await["budgets"], json!(["tenant:{lane}"]));
+    assert_eq!(get(&node.client, "m:tuned").await["budgets"], json!(["tenant:{lane=default}"]));
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ mod copy_usage;
 mod descendants;
 mod edits;
 mod errors;
+mod fallbacks;
 mod fast;
 mod held;
 mod inheritance;

@@ -108,6 +108,7 @@ async fn a_price_for_one_unit_or_for_an_unsent_dimension_must_be_set_explicitly(
     for (key, amount, cause) in [
         ("input", "0.000003", "For 0.000003 per unit, write input=3"),
         ("one", "0.04", "write one=40000"),
+        ("file_searches", "0.01", "write file_searches=10000"),
         ("cached", "1.25", "would apply to nothing"),
     ] {
         let file = format!("resources:\n  m: {{preset: openai, price: {{{key}: {amount}}}}}");
@@ -161,4 +162,12 @@ async fn a_tiny_cap_can_be_exported_and_copied() {
         assert_stderr(&apply(&other.client, &edited.to_string()).await, 1, &["50 means 0.00005"]);
     }
     assert_eq!(field(&other.client, "old:a", "/limits/spend_per_month/quota").await, 20_000);
+}
+
+#[tokio::test]
+async fn a_preset_takes_the_price_of_every_billed_dimension() {
+    let node = Node::start().await;
+    let create = "resource create m --preset openai --price searches=10000,seconds=100,characters=15 \
+        --price code_tool_calls=30000,audio_output=80,fast_us_cache_write_1h=9";
+    assert_exit(&cli(&node.client, create).await, 0);
 }

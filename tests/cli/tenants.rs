@@ -41,6 +41,14 @@ async fn stats_work_with_more_tenants_than_they_can_show() {
     assert!(
         lines[5].starts_with("1200 examined") && lines[5].ends_with("1 nearly exhausted, 1 paused")
     );
+    // The lines are the titles, the instances, a blank line, the pause and the totals.
+    for (flags, listed) in
+        [("", 20), (" --min-utilization 0", 1_200), (" --min-utilization 0.8", 1)]
+    {
+        let table = assert_exit(&cli(client, &format!("template stats tenants{flags}")).await, 0);
+        assert_eq!(table.lines().count(), listed + 4, "{flags}");
+    }
+    assert_stderr(&cli(client, "template stats tenants --min-utilization 80").await, 2, &["0.8"]);
     assert_stderr(&cli(client, "template stats absent").await, 1, &["template list"]);
 }
 

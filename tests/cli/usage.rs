@@ -34,22 +34,57 @@ async fn usage_is_filtered_summed_and_exported() {
     assert_eq!(rows, client.get("/v1/usage?from=2020-01-01").await.body["items"]);
     assert_eq!(
         usage(client, "--by lane").await,
-        "LANE     LEASES  ESTIMATED  USED  SPEND    DIMENSIONS\n\
-         =1+1     1       0          400   -        input=300,output=100\n\
-         Müller   2       0          800   0.00175  input=600,output=200\n\
+        "LANE     LEASES  ESTIMATED  USED  SPEND    DIMENSIONS            BILLED\n\
+         =1+1     1       0          400   -        input=300,output=100  -\n\
+         Müller   2       0          800   0.00175  input=600,output=200  input=300,output=100\n\
          (total)  3       0          1200  0.00175\n"
     );
     assert_eq!(
         usage(client, "--by lane,resource --csv").await,
-        "lane,resource,leases,estimated,used,spend,used_input,used_output,estimated_spend\n\
-         '=1+1,b,1,0,400,,300,100,\n\
-         M%C3%BCller,a,1,0,400,0.001750,300,100,0.000000\n\
-         M%C3%BCller,b,1,0,400,,300,100,\n"
+        "lane,resource,leases,estimated,used,spend,used_input,used_output,estimated_spend,\
+         billed_input,billed_output\n\
+         '=1+1,b,1,0,400,,300,100,,0,0\n\
+         M%C3%BCller,a,1,0,400,0.001750,300,100,0.000000,300,100\n\
+         M%C3%BCller,b,1,0,400,,300,100,,0,0\n"
     );
     let filtered = usage(client, "--prefix b* --lane Müller --by resource --csv").await;
     assert_eq!(filtered.lines().skip(1).collect::<Vec<_>>(), ["b,1,0,400,,300,100,"]);
     assert_eq!(usage(client, "--to 2020-01-31 --json").await, "[]\n");
     assert_stderr(&cli(client, "usage --from 01/02/2026").await, 1, &["from"]);
+}
+
+#[tokio::test]
+async fn a_report_itemizes_the_bills_and_names_the_missing_prices() {
+    let node = Node::start().await;
+    let client = &node.client;
+    let create = "resource create r --rate 1M/h --price input=1000000";
+    assert_exit(&cli(client, create).await, 0);
+    for (lane, flags, spend) in [
+        ("a", "--billed input=2,searches=1", "2.00"),
+        ("a", "--billed input=1,flex_input=4", "5.00"),
+        ("b", "--billed input=9 --spend 0.25", "0.25"),
+        ("b", "--spend 3 --estimated", "3.00"),
+    ] {
+        let id = client.granted("r", json!({"lane": lane, "load": {}})).await.id();
+        let released = assert_exit(&cli(client, &format!("lease release {id} {flags}")).await, 0);
+        assert!(released.ends_with(&format!("spend {spend}\n")), "{released}");
+    }
+    assert_exit(&cli(client, "lease release local.1 --spend 1 --unused").await, 2);
+
+    let table = usage(client, "--by lane").await;
+    let cells = |line: &str| line.split_whitespace().skip(6).collect::<Vec<_>>().join(" ");
+    assert_eq!(
+        table.lines().take(3).map(cells).collect::<Vec<_>>(),
+        [
+            "ESTIMATED_SPEND BILLED UNPRICED",
+            "4.00 flex_input=4,input=3,searches=1 flex_input,searches",
+            "3.00 input=9 -"
+        ]
+    );
+    let csv = usage(client, "--by resource --csv").await;
+    let lines: Vec<_> = csv.lines().collect();
+    assert!(lines[0].ends_with("spend,billed_flex_input,billed_input,billed_searches,unpriced"));
+    assert!(lines[1].ends_with(",7.000000,4,12,1,flex_input searches"), "{csv}");
 }
 
 #[tokio::test]
@@ -89,11 +124,11 @@ async fn a_priced_resource_without_daily_rows_has_totals_with_estimated_spend() 
     }
     assert_eq!(
         usage(client, "--by lane").await,
-        "LANE  LEASES  ESTIMATED  USED  SPEND  DIMENSIONS  ESTIMATED_SPEND\n\
-         0042  2       1          7     7.00   -           5.00\n"
+        "LANE  LEASES  ESTIMATED  USED  SPEND  DIMENSIONS  ESTIMATED_SPEND  BILLED\n\
+         0042  2       1          7     7.00   -           5.00             load=2\n"
     );
     let csv = cli(client, "usage --from 2020-01-01 --by lane --csv").await;
-    assert!(assert_exit(&csv, 0).ends_with("\n0042,2,1,7,7.000000,5.000000\n"));
+    assert!(assert_exit(&csv, 0).ends_with("\n0042,2,1,7,7.000000,5.000000,2\n"));
     assert_stderr(&csv, 0, &["the lane 0042 as a number"]);
 }
 

@@ -1,9 +1,9 @@
-//! Reads all definitions, and reports unusable budgets and outdated overrides.
+//! Reads all definitions, and reports unusable budgets, fallbacks in use and outdated overrides.
 
 use ratequeue_limiter::{LEVEL_EDITS, LEVEL_SERVED_MIN};
 
 use super::finding::Finding;
-use super::overrides;
+use super::{fallbacks, overrides};
 use crate::cli::REQUEST_TIMEOUT;
 use crate::cli::cluster::NodeReport;
 use crate::cli::connection::Access;
@@ -34,5 +34,7 @@ async fn check(url: &str, access: &Access, can_follow: bool) -> Result<Vec<Findi
         .await
         .map_err(|why| why.to_string())?;
     let unusable = unusable.into_iter().map(|text| Finding::warning("budgets", text, advice));
-    Ok(unusable.chain(overrides::lacking(&definitions, can_follow)).collect())
+    let in_use = fallbacks::in_use(&client, &definitions, can_follow).await;
+    let in_use = in_use.map_err(|why| why.to_string())?;
+    Ok(unusable.chain(in_use).chain(overrides::lacking(&definitions, can_follow)).collect())
 }

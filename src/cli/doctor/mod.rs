@@ -2,6 +2,7 @@
 
 mod definitions;
 mod distant;
+mod fallbacks;
 mod faults;
 mod finding;
 mod findings;

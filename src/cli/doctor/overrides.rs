@@ -4,6 +4,7 @@
 use ratequeue_limiter::SPEND;
 
 use super::finding::Finding;
+use crate::cli::resource::fallbacks::is_same_budget;
 use crate::cli::resource::inventory::{Defined, Definitions};
 use crate::cli::resource::own;
 
@@ -32,7 +33,8 @@ fn finding(own: &Defined, template: &Defined, can_follow: bool) -> Option<Findin
         ("budgets", "--budget", &spec.budgets, &above.budgets),
         ("shadow_budgets", "--shadow-budget", &spec.shadow_budgets, &above.shadow_budgets),
     ] {
-        let missing = wanted.iter().filter(|it| !list.contains(it) && !spec.budgets.contains(it));
+        let has = |entry| list.iter().chain(&spec.budgets).any(|it| is_same_budget(it, entry));
+        let missing = wanted.iter().filter(|entry| !has(entry));
         let added: Vec<_> = missing.map(|entry| format!("{flag} '{entry}'")).collect();
         match (added.is_empty(), list.is_empty()) {
             (true, _) => {}

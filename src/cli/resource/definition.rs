@@ -91,8 +91,9 @@ pub struct Definition {
     lane: Vec<(String, Value)>,
     /// Resource to charge together with each grant, such as 'tenant:{lane}' (repeatable)
     ///
-    /// NAME may end in {lane} or {metadata.KEY}. A request that does not fit a budget is rejected
-    /// without waiting for it.
+    /// After a prefix, NAME may have {lane} and {metadata.KEY}. A request that lacks such a value is
+    /// rejected, unless the name has a fallback, as in {lane=default}. A request that does not fit a
+    /// budget is rejected without waiting for it.
     #[arg(long, value_parser = parse_budget, value_name = "NAME")]
     budget: Vec<String>,
     /// Like --budget, but never rejects a request (repeatable)

@@ -9,8 +9,8 @@ use ratequeue_limiter::caps::OPEN_QUOTA;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::own;
 use super::pace::OPEN;
+use super::{fallbacks, own};
 use crate::cli::output::NONE;
 use crate::document::amounts;
 use crate::document::relaxed::Rules;
@@ -46,6 +46,7 @@ pub fn between(old: &ResourceView, new: &ResourceView) -> Vec<String> {
     let (before, after) = (settings(old), settings(new));
     let describe = |field| format!("{field}: {} -> {}", show(&before, field), show(&after, field));
     let mut changes: Vec<_> = differing(&before, &after).map(describe).collect();
+    changes.extend(fallbacks::removed(old, new));
     if !own::inherits(new) {
         // Below feature level 10, an override is detached from its template.
         let left = old.template.iter().filter(|_| new.template.is_none());

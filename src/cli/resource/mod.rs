@@ -9,6 +9,7 @@ mod delete;
 mod diff;
 mod directory;
 mod doubts;
+pub mod fallbacks;
 mod files;
 mod get;
 pub mod impact;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ratequeue_limiter::{BudgetEntry, LimitName, Load, ResourceSpec, SPEND};
 
+use super::fallbacks::is_same_budget;
 use super::inventory::{Defined, Definitions};
 
 const SCALAR: Load = Load::Scalar(1);
@@ -67,8 +68,8 @@ pub fn budgets(before: &ResourceSpec, after: &Defined, all: &Definitions) -> Vec
             )
         }))
     };
-    let gained = after.spec.budgets.iter().filter(|entry| !before.budgets.contains(entry));
-    gained.flat_map(warnings).collect()
+    let is_gained = |new: &&BudgetEntry| !before.budgets.iter().any(|old| is_same_budget(old, new));
+    after.spec.budgets.iter().filter(is_gained).flat_map(warnings).collect()
 }
 
 /// Returns a dimension that requests must send. A budget's spend is computed for them.

@@ -14,7 +14,7 @@ use super::definition::{GrantMode, insert};
 use super::doubts;
 use super::limit_flags::{LimitFlags, check_not_capped};
 use super::spend::{self, parse_budget, parse_price, parse_spend};
-use super::{presets, view};
+use super::{fallbacks, own, presets, view};
 use crate::cli::completions::template_names;
 use crate::cli::duration;
 use crate::cli::names::{name_of, resource_name};
@@ -71,7 +71,7 @@ pub struct Settings {
     #[arg(long, value_parser = parse_spend, value_name = "AMOUNT/PERIOD")]
     spend: Vec<(String, Limit)>,
     /// Resource to charge together with each grant, such as 'tenant:{lane}'; adds to the list of
-    /// budgets (repeatable)
+    /// budgets, or changes the fallbacks of an entry, as in 'tenant:{lane=default}' (repeatable)
     #[arg(long, value_parser = parse_budget, value_name = "NAME")]
     budget: Vec<String>,
     /// Like --budget, but never rejects a request; adds to the list of shadow budgets (repeatable)
@@ -287,6 +287,8 @@ impl Settings {
             check_not_capped(name, limit, update, resource)?;
             inherit_time_zone(name, update, resource);
         }
+        let follows = own::inherits(resource) || resource.template.is_some();
+        fallbacks::replace(update, resource, follows)?;
         // Adding a budget that applies already must not make an instance an override.
         update.add_budgets.retain(|it| !resource.budgets.contains(it));
         update.add_shadow_budgets.retain(|it| !resource.shadow_budgets.contains(it));

@@ -9,7 +9,7 @@ use ratequeue_api::config::Algorithm;
 use ratequeue_api::currency::WithCurrency;
 use ratequeue_api::resource::Kind;
 use ratequeue_input::money;
-use ratequeue_limiter::SPEND;
+use ratequeue_limiter::{SPEND, base_of};
 use serde_json::{Value, json};
 
 use super::doubts::Doubt;
@@ -21,8 +21,9 @@ use crate::document::relaxed::{Mismatch, Rules};
 pub const NEEDS_BUDGET: &str = "only a budget limits spend, so --spend (`spend` in a file) does not \
     work with a preset or budgets. First run `ratequeue resource create cap --spend 100/month`, \
     then give this resource `--budget cap` and --price";
-/// The keys that can price the requests to a preset's provider.
-const PRESET_PRICES: [&str; 9] = [
+/// The keys that can price the requests to a preset's provider, apart from qualified ones such as
+/// `priority_input`.
+const PRESET_PRICES: [&str; 13] = [
     "input",
     "output",
     "input_tokens",
@@ -30,10 +31,16 @@ const PRESET_PRICES: [&str; 9] = [
     "cache_read",
     "cache_write",
     "cache_write_1h",
+    "searches",
+    "tool_calls",
+    "seconds",
+    "characters",
     "one",
     "load",
 ];
-/// A price `one` below this was probably meant for one request, and not for a million.
+/// The keys whose unit costs far more than a token.
+const REQUEST_PRICES: [&str; 3] = ["one", "searches", "tool_calls"];
+/// Such a price below this was probably meant for one unit, and not for a million.
 const REQUEST_PRICE_PLAUSIBLE_MIN: u64 = 1_000_000;
 
 /// Parses one price, such as `input=2.50`.
@@ -47,7 +54,8 @@ pub fn parse_price(text: &str) -> Result<(String, u64), String> {
 
 /// Parses a cap such as `100/month`, and returns the limit with its name.
 pub fn parse_spend(text: &str) -> Result<(String, Limit), String> {
-    let expected = "expected an amount per minute, hour, day, week or month, such as 100/month";
+    let expected = "expected an amount per minute, hour, day, week or month, such as 100/month. For \
+        another period, see the recipe \"Prepaid credit\"";
     let (amount, period) = text.split_once('/').ok_or(expected)?;
     let period = period.trim().to_ascii_lowercase();
     let quota = money::parse(amount).map_err(|why| why.to_string())?;
@@ -84,12 +92,15 @@ pub fn parse_budget(text: &str) -> Result<String, &'static str> {
 pub fn price_doubts(prices: &[(String, u64)], preset_costs: Option<&[&str]>) -> Vec<Doubt> {
     let doubt = |(key, price): &(String, u64)| {
         let shown = money::show(*price);
+        let base = base_of(key).unwrap_or(key);
+        let is_request = REQUEST_PRICES.contains(&base);
         let plausible_min =
-            if key == "one" { REQUEST_PRICE_PLAUSIBLE_MIN } else { PRICE_PLAUSIBLE_MIN };
-        let is_sent = |costs: &[&str]| PRESET_PRICES.iter().chain(costs).any(|it| it == key);
+            if is_request { REQUEST_PRICE_PLAUSIBLE_MIN } else { PRICE_PLAUSIBLE_MIN };
+        let is_sent =
+            |costs: &[&str]| PRESET_PRICES.contains(&base) || costs.contains(&key.as_str());
         let (why, condition) = if !preset_costs.is_none_or(is_sent) {
-            let why = "for a preset, the clients and the proxy send input, output, cache_read, \
-                cache_write and cache_write_1h, so this price would apply to nothing";
+            let why = "for a preset, the clients and the proxy send dimensions such as input, output, \
+                cache_read, priority_input and searches, so this price would apply to nothing";
             (why.to_owned(), "If your own loads have this dimension".to_owned())
         } else if (1..plausible_min).contains(price) {
             let why =

@@ -21,12 +21,15 @@ Examples:
   ratequeue resource set-usage llm month=250000
   ratequeue resource set-usage llm month=0 --lane acme
   ratequeue resource set-usage tenant:acme spend_per_month=42.50";
+const STALE: &str =
+    "stale: the global group is unreachable, so USED lacks the recent grants of other regions";
 
 /// Show the used and remaining quota of a resource or a lane
 ///
 /// Also works for a lane, or an instance of a template, that is not in use. In a token bucket that
 /// is not adaptive, a lane's USED is what has not refilled yet. A budget with regional copies also
-/// shows its rejections in all regions, and each region whose report is overdue.
+/// shows its rejections in all regions, and each region whose report is overdue. A region that
+/// cannot reach the global group shows its own copy of such a budget, marked as stale.
 #[derive(Debug, Args)]
 pub struct Usage {
     /// Resource name
@@ -84,7 +87,7 @@ impl Usage {
     pub async fn run(self) -> Result<Exit, Failed> {
         let (client, lane) = (self.target.server.client()?, self.lane.as_deref());
         let result = client.usage(&self.name, lane).await;
-        let is_worldwide = result.as_ref().is_ok_and(|usage| usage.regional_copies);
+        let is_worldwide = result.as_ref().is_ok_and(|usage| usage.regional_copies && !usage.stale);
         let exit = self.target.print(lane, result)?;
         if is_worldwide && !self.target.json {
             print(&worldwide::describe(&client, &self.name).await);
@@ -143,7 +146,7 @@ impl Target {
     }
 }
 
-/// Formats one row for each limit.
+/// Formats one row for each limit, and says if they are stale.
 pub fn limits(usage: &usage::Usage) -> String {
     let rows = usage.limits.iter().map(|(name, limit)| {
         vec![
@@ -155,6 +158,7 @@ pub fn limits(usage: &usage::Usage) -> String {
         ]
     });
     table(&["LIMIT", "QUOTA", "USED", "REMAINING", "RESETS IN"], &rows.collect::<Vec<_>>())
+        + &notes(usage.stale.then(|| STALE.to_owned()))
 }
 
 /// Column titles for [`lane_rows`].

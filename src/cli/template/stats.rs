@@ -11,6 +11,7 @@ use crate::cli::resource::{describe_pause, pace};
 use crate::cli::{Server, duration, failed, resource_name};
 use crate::exit::{Exit, Failed};
 
+const LISTED_DEFAULT: u64 = 20;
 const TITLES: [&str; 7] =
     ["RESOURCE", "LIMIT", "CAPACITY", "USED", "REMAINING", "FULL", "RESETS IN"];
 
@@ -24,9 +25,14 @@ pub struct Stats {
     /// Template name
     #[arg(value_parser = resource_name, add = template_names())]
     name: String,
-    /// Number of the fullest instances to show, and of the paused ones
-    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=PAGE_ITEMS_MAX))]
-    limit: u64,
+    /// Number of the fullest instances to show, and of the paused ones [default: 20, or all with
+    /// --min-utilization]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=PAGE_ITEMS_MAX))]
+    limit: Option<u64>,
+    /// Show the instances that have used at least this fraction of a limit, such as 0.8, and the paused
+    /// ones. 0 shows all that are in use
+    #[arg(long, value_parser = parse_fraction, value_name = "FRACTION")]
+    min_utilization: Option<f64>,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -36,11 +42,20 @@ pub struct Stats {
 
 impl Stats {
     pub async fn run(self) -> Result<Exit, Failed> {
-        let stats = self.server.client()?.template_stats(&self.name, self.limit).await;
+        let (client, min) = (self.server.client()?, self.min_utilization);
+        let stats = match self.limit.or(min.is_none().then_some(LISTED_DEFAULT)) {
+            Some(limit) => client.template_stats_page(&self.name, min, limit, None).await,
+            None => client.all_template_stats(&self.name, min).await,
+        };
         let stats = stats.map_err(failed)?;
         print(&if self.json { json(&stats) } else { describe(&stats) });
         Ok(Exit::Done)
     }
+}
+
+fn parse_fraction(text: &str) -> Result<f64, &'static str> {
+    let fraction = text.parse().ok().filter(|fraction| (0.0..=1.0).contains(fraction));
+    fraction.ok_or("expected 0 to 1, such as 0.8 for 80 %")
 }
 
 fn describe(stats: &TemplateStats) -> String {

@@ -30,9 +30,12 @@ Examples:
 /// A lease counts on the UTC day on which it ends. Days are kept for usage_days. If --by omits the
 /// day, whole months come from monthly rows, which resources with prices keep for 13 months.
 ///
-/// ESTIMATED is the number of leases whose usage was not measured, and ESTIMATED_SPEND is their part
-/// of SPEND. If the report may lack usage, as when rows have expired or a region is unreachable, the
-/// command prints what it has and exits with 1.
+/// ESTIMATED_SPEND is the part of SPEND that is an estimate, and ESTIMATED is the number of leases
+/// with such a part. BILLED has the units that were reported and not guessed. UNPRICED names the
+/// dimensions that had no price of their own.
+///
+/// If the report may lack usage, as when rows have expired or a region is unreachable, the command
+/// prints what it has and exits with 1.
 ///
 /// `resource usage` shows what remains of a limit or a budget. With --lane, this command also shows
 /// that for the lane's budgets with regional copies.

@@ -15,6 +15,7 @@ use crate::cli::output::{cell, json, pairs, printable, table, warn};
 const DIMENSION_COLUMNS_MAX: usize = 64;
 const SUM_TITLES: [&str; 4] = ["leases", "estimated", "used", "spend"];
 const ESTIMATED_SPEND: &str = "estimated_spend";
+const UNPRICED: &str = "unpriced";
 
 /// A column that identifies a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -56,6 +57,10 @@ struct Sum {
     /// `None` without spend, or if it is unknown for any row.
     #[serde(skip_serializing_if = "Option::is_none")]
     estimated_spend: Option<u64>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    billed: BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    unpriced: BTreeSet<String>,
 }
 
 impl Sum {
@@ -70,9 +75,19 @@ impl Sum {
                 before.zip(row.estimated_spend).map(|(a, b)| a.saturating_add(b));
             add(self.spend.get_or_insert(0), spend);
         }
-        for (name, units) in &row.dimensions {
-            add(self.dimensions.entry(name.clone()).or_default(), *units);
+        for (sums, more) in
+            [(&mut self.dimensions, &row.dimensions), (&mut self.billed, &row.billed)]
+        {
+            for (name, units) in more {
+                add(sums.entry(name.clone()).or_default(), *units);
+            }
         }
+        self.unpriced.extend(row.unpriced.iter().cloned());
+    }
+
+    fn unpriced(&self, separator: &str) -> Option<String> {
+        let names: Vec<_> = self.unpriced.iter().map(String::as_str).collect();
+        (!names.is_empty()).then(|| names.join(separator))
     }
 
     fn estimate(&self, show: fn(u64) -> String) -> Option<String> {
@@ -116,23 +131,30 @@ impl Report {
     /// Formats a table, which ends with the total if it has several rows.
     pub fn table(&self) -> String {
         let has_estimate = self.total.spend.is_some() && self.total.estimated_spend != Some(0);
-        let row = |mut cells: Vec<String>, sum: &Sum, dimensions| {
-            cells.resize(self.by.len(), String::new());
-            cells.extend(sum.counts());
-            cells.extend([cell(sum.spend.map(money::show)), dimensions]);
-            cells.extend(has_estimate.then(|| cell(sum.estimate(money::show))));
-            cells
-        };
+        let (has_billed, has_unpriced) = (!self.total.billed.is_empty(), self.has_unpriced());
+        // The total omits the units, because those of different resources do not add up.
+        let row =
+            |mut cells: Vec<String>, sum: &Sum, show: fn(&BTreeMap<String, u64>) -> String| {
+                cells.resize(self.by.len(), String::new());
+                cells.extend(sum.counts());
+                cells.extend([cell(sum.spend.map(money::show)), show(&sum.dimensions)]);
+                cells.extend(has_estimate.then(|| cell(sum.estimate(money::show))));
+                cells.extend(has_billed.then(|| show(&sum.billed)));
+                cells.extend(has_unpriced.then(|| cell(sum.unpriced(","))));
+                cells
+            };
         let mut rows = Vec::new();
         for (key, sum) in &self.sums {
             let names = key.iter().map(|name| text_of(name)).collect();
-            rows.push(row(names, sum, pairs(&sum.dimensions)));
+            rows.push(row(names, sum, |units| pairs(units)));
         }
         if rows.len() > 1 {
-            rows.push(row(vec!["(total)".to_owned()], &self.total, String::new()));
+            rows.push(row(vec!["(total)".to_owned()], &self.total, |_| String::new()));
         }
         let titles = self.key_titles().chain(SUM_TITLES).chain(["dimensions"]);
         let titles = titles.chain(has_estimate.then_some(ESTIMATED_SPEND));
+        let titles = titles.chain(has_billed.then_some("billed"));
+        let titles = titles.chain(has_unpriced.then_some(UNPRICED));
         let titles: Vec<String> = titles.map(str::to_uppercase).collect();
         table(&titles.iter().map(String::as_str).collect::<Vec<_>>(), &rows)
     }
@@ -152,19 +174,30 @@ impl Report {
     }
 
     pub fn csv(&self) -> String {
-        let dimensions = self.largest_dimensions();
-        let titles = self.key_titles().chain(SUM_TITLES).map(str::to_owned);
-        let titles = titles.chain(dimensions.iter().map(|name| format!("used_{name}")));
-        let mut text = csv_line(titles.chain([ESTIMATED_SPEND.to_owned()]));
+        let (used, billed) = (largest(&self.total.dimensions), largest(&self.total.billed));
+        let mut titles: Vec<_> = self.key_titles().chain(SUM_TITLES).map(str::to_owned).collect();
+        titles.extend(used.iter().map(|name| format!("used_{name}")));
+        titles.push(ESTIMATED_SPEND.to_owned());
+        titles.extend(billed.iter().map(|name| format!("billed_{name}")));
+        titles.extend(self.has_unpriced().then(|| UNPRICED.to_owned()));
+        let mut text = csv_line(titles);
         self.warn_of_numeric_names();
+        let units = |of: &BTreeMap<String, u64>, name: &str| of.get(name).unwrap_or(&0).to_string();
         for (key, sum) in &self.sums {
-            let spend = sum.spend.map(money::show_fixed).unwrap_or_default();
-            let units = dimensions.iter().map(|name| sum.dimensions.get(*name).unwrap_or(&0));
-            let cells = key.iter().cloned().chain(sum.counts()).chain([spend]);
-            let estimate = sum.estimate(money::show_fixed).unwrap_or_default();
-            text += &csv_line(cells.chain(units.map(u64::to_string)).chain([estimate]));
+            let mut cells = key.clone();
+            cells.extend(sum.counts());
+            cells.push(sum.spend.map(money::show_fixed).unwrap_or_default());
+            cells.extend(used.iter().map(|name| units(&sum.dimensions, name)));
+            cells.push(sum.estimate(money::show_fixed).unwrap_or_default());
+            cells.extend(billed.iter().map(|name| units(&sum.billed, name)));
+            cells.extend(self.has_unpriced().then(|| sum.unpriced(" ").unwrap_or_default()));
+            text += &csv_line(cells);
         }
         text
+    }
+
+    fn has_unpriced(&self) -> bool {
+        !self.total.unpriced.is_empty()
     }
 
     /// Warns of a name that a spreadsheet would change. Escaping it would change it for programs.
@@ -178,17 +211,18 @@ impl Report {
             ));
         }
     }
+}
 
-    fn largest_dimensions(&self) -> BTreeSet<&String> {
-        let mut all: Vec<_> = self.total.dimensions.iter().collect();
-        if all.len() > DIMENSION_COLUMNS_MAX {
-            warn(&format!(
-                "only the {DIMENSION_COLUMNS_MAX} largest dimensions have a column. --json has all"
-            ));
-        }
-        all.sort_by_key(|(_, units)| Reverse(**units));
-        all.into_iter().take(DIMENSION_COLUMNS_MAX).map(|(name, _)| name).collect()
+/// Returns the dimensions that get a column in the CSV.
+fn largest(totals: &BTreeMap<String, u64>) -> BTreeSet<&String> {
+    let mut all: Vec<_> = totals.iter().collect();
+    if all.len() > DIMENSION_COLUMNS_MAX {
+        warn(&format!(
+            "only the {DIMENSION_COLUMNS_MAX} largest dimensions have a column. --json has all"
+        ));
     }
+    all.sort_by_key(|(_, units)| Reverse(**units));
+    all.into_iter().take(DIMENSION_COLUMNS_MAX).map(|(name, _)| name).collect()
 }
 
 /// Returns true for a name such as `0042`, `3/4` or `1e5`, but not for a short plain integer.
@@ -200,9 +234,9 @@ fn is_misread(name: &str) -> bool {
 
 /// Joins cells. Names stay percent-encoded, so they contain no separator of any locale, and need no
 /// quotes. An apostrophe keeps a spreadsheet from reading one as a formula.
-fn csv_line(cells: impl Iterator<Item = String>) -> String {
+fn csv_line(cells: Vec<String>) -> String {
     let as_text = |cell: String| {
         if cell.starts_with(['=', '+', '-', '@']) { format!("'{cell}") } else { cell }
     };
-    printable(&cells.map(as_text).collect::<Vec<_>>().join(",")) + "\n"
+    printable(&cells.into_iter().map(as_text).collect::<Vec<_>>().join(",")) + "\n"
 }

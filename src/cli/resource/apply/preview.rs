@@ -16,7 +16,7 @@ use super::entry::Entry;
 use crate::cli::messages::rejection;
 use crate::cli::resource::impact::Impact;
 use crate::cli::resource::inventory::{Defined, config_of};
-use crate::cli::resource::{diff, own, spend};
+use crate::cli::resource::{diff, fallbacks, own, spend};
 use crate::http::validate;
 
 /// The effect of applying a definition.
@@ -110,6 +110,7 @@ impl<'a> Previewer<'a> {
         }
         if self.spells_out().await {
             (new.follows, new.uncapped_waits) = (None, false);
+            fallbacks::spell_for_level_9(&mut new);
         }
         let followed = current.and_then(|current| following(current, &parents));
         Ok(preview(entry, config, current, followed.as_ref().or(current), new))

@@ -323,6 +323,11 @@ async fn definition(client: &Client, name: &str) -> Result<Option<ResourceView>,
 pub async fn usage(client: &Client, name: &str) -> Result<Option<Usage>, Failed> {
     match client.usage(name, None).await {
         Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => Ok(None),
+        Ok(usage) if usage.stale => {
+            let text =
+                format!("the usage of {name} is stale, because the global group is unreachable");
+            Err(Failed::new(Exit::Unavailable, text))
+        }
         read => read.map(Some).map_err(failed),
     }
 }
