@@ -118,6 +118,15 @@ test("a month has totals without daily rows, and the chart says what it lacks", 
   await expect(page.getByRole("alert")).toHaveCount(0);
 });
 
+test("a row names the price that its bill lacked", async ({ page, worker, home }) => {
+  const prefix = await seedModels(worker);
+  const lease = await worker.acquire(`${prefix}a`, { lane: "acme", load: LOAD });
+  await worker.release(lease.id, { billed: { ...LOAD, searches: 1 } });
+  await page.goto(`${home}/#/usage?prefix=${prefix}`);
+  await expect(total(page)).toHaveText("3.50");
+  await expect(page.locator("[data-unpriced]")).toHaveText("No price for searches");
+});
+
 test("1,100 tenants are summed in full and shown a page at a time", async ({ page, worker, home }) => {
   const prefix = await seedModels(worker);
   await spend(worker, `${prefix}a`, ...Array.from({ length: 1_100 }, (_, i) => `c${1_000 + i}`), "c2099");

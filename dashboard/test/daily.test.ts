@@ -9,6 +9,7 @@ import {
   estimateWords,
   groupRows,
   sumOf,
+  unpricedWords,
 } from "../src/words/daily.ts";
 import { commonRanges, completeRange } from "../src/words/days.ts";
 import { filterError, parseUsageQuery } from "../src/words/usage-query.ts";
@@ -57,6 +58,11 @@ test("the largest dimensions are named, and the others counted", () => {
     row({ dimensions: { a: 9 } }),
   ];
   expect(dimensionWords(rows)).toBe("a 10, constructor 5, d 4, c 3, 1 more");
+});
+
+test("each missing price is named once", () => {
+  const rows = [row({ unpriced: ["searches"] }), row({}), row({ unpriced: ["flex_input", "searches"] })];
+  expect([unpricedWords(rows), unpricedWords([row({})])]).toEqual(["flex_input, searches", ""]);
 });
 
 test("the chart has days without usage, and one layer for all small lanes", () => {

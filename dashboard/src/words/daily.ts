@@ -78,6 +78,11 @@ export function dimensionWords(rows: DailyUsage[]): string {
   return parts.join(", ");
 }
 
+/** `cache_read, searches`: the dimensions that the rows have billed without their own price. */
+export function unpricedWords(rows: DailyUsage[]): string {
+  return [...new Set(rows.flatMap((row) => row.unpriced ?? []))].sort().join(", ");
+}
+
 export interface Layer {
   label: string;
   /** One value for each day of the chart. */

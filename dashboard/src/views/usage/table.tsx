@@ -12,6 +12,7 @@ import {
   groupRows,
   OVERFLOW,
   type Sum,
+  unpricedWords,
 } from "../../words/daily.ts";
 import { count } from "../../words/format.ts";
 import { money, roundedMoney } from "../../words/money.ts";
@@ -50,6 +51,7 @@ function Name({ column, name, query }: { column: Column; name: string; query: Us
 
 function Row({ group, columns, total, measure, query }: Props & { group: Group; columns: Column[] }) {
   const [part, whole] = [group[measure], total[measure]];
+  const unpriced = unpricedWords(group.rows);
   return (
     <tr data-usage={group.key}>
       {columns.map((column) => (
@@ -57,7 +59,10 @@ function Row({ group, columns, total, measure, query }: Props & { group: Group; 
           <Name column={column} name={group.rows[0][column]} query={query} />
         </td>
       ))}
-      <td class="rest muted break">{dimensionWords(group.rows)}</td>
+      <td class="rest muted break">
+        {dimensionWords(group.rows)}
+        {unpriced && <div data-unpriced>No price for {unpriced}</div>}
+      </td>
       <Figure label="Used" text={count(group.used)} />
       <Figure label="Leases" text={count(group.leases)} />
       {total.estimated > 0 && <Figure label="Estimated" text={count(group.estimated)} />}
@@ -130,7 +135,8 @@ export function UsageTable({ rows, ...props }: Props & { rows: DailyUsage[] }) {
       </table>
       {total.estimated > 0 && (
         <p class="why">
-          An estimated lease has no measured usage, and counts with its client's estimate or its load.
+          A lease is estimated if some of its usage was not reported, or had no price of its own. Only that
+          part of its spend is an estimate.
         </p>
       )}
       {rows.some((row) => row.resource === OVERFLOW) && (
