@@ -331,4 +331,4 @@ def test_a_budget_of_tokens_warns_about_a_stream_without_usage(setup, make, capl
     with s.wrap(httpx.Client()) as http:
         for _ in range(2):
             http.post(s.url + PATH, json={**CHAT, "stream": True, "stream_options": {"include_usage": False}})
-    assert caplog.text.count("include_usage") == 1
+    assert caplog.text.count("has no usage") == 1

@@ -4,7 +4,7 @@ import httpx
 import pytest
 from budgets import LOAD, ONE_CALL, spent
 from proxies import proxy
-from test_install import each_post, settled
+from test_install import POSTS, each_post, settled
 from test_wrap import CHAT, PATH
 
 import ratequeue
@@ -81,3 +81,27 @@ def test_a_request_that_the_proxy_has_billed_is_released_as_paid(priced, client,
             http.post(url + PATH, json=CHAT)
         assert bills(s) == {"default": (4, 2 * ONE_CALL)}
     assert ([info.cost * 10**6 for info in seen], spent(s)) == ([0, ONE_CALL], 2 * ONE_CALL)
+
+
+def test_a_request_without_a_lease_leaves_the_bill_to_the_proxy(priced, ratequeue_node):
+    s = priced(tenant="{lane}")
+    with (
+        proxy(url=ratequeue_node.url, upstream=s.url, resource=s.name) as (url, _),
+        ratequeue.Client("http://127.0.0.1:1", retry_timeout=0.1, on_unavailable="allow") as cut_off,
+        ratequeue.wrap(httpx.Client(), "outer", client=cut_off, lane="acme", cost=lambda *_: 1) as http,
+    ):
+        http.post(url + PATH, json=CHAT).raise_for_status()
+        assert bills(s) == {"acme": (1, ONE_CALL)}
+
+
+def test_aiohttp_keeps_the_headers_for_the_proxy_out_of_a_redirect(layers, setup, client, ratequeue_node):
+    (outer, inner), elsewhere = layers, setup()
+    outer.account.reset(
+        script=[{"status": 307, "headers": {"location": elsewhere.url.replace("127.0.0.1", "localhost") + PATH}}]
+    )
+    with (
+        proxy(url=ratequeue_node.url, upstream=outer.url, resource=inner.name) as (url, _),
+        ratequeue.install({url: outer.name}, client=client, lane="acme"),
+    ):
+        assert POSTS["aiohttp"](url + PATH, CHAT)[0] == 200
+    assert not any(name.startswith("ratequeue-") for name in elsewhere.account.counts()["last"]["headers"])

@@ -10,7 +10,8 @@ import bedrock
 CHAT = json.dumps({"model": "m", "messages": [{"role": "user", "content": "Héllo"}]}).encode()
 HEADERS = {"content-type": "application/json", "x-own": "1", "authorization": "Bearer mock"}
 PATH = "/v1/chat/completions?a=b%20c"
-BODIES = {"bytes": lambda: CHAT, "file": lambda: io.BytesIO(CHAT)}
+STREAM = CHAT[:-1] + b', "stream": true}'
+BODIES = {"bytes": lambda: CHAT, "file": lambda: io.BytesIO(CHAT), "stream": lambda: STREAM}
 
 
 def seen(status, headers, body):
@@ -30,7 +31,7 @@ async def with_async_httpx(library, url, body, timeout):
         yield body.read()
 
     async with library.AsyncClient(verify=False, trust_env=False, timeout=timeout, follow_redirects=True) as http:
-        response = await http.post(url + PATH, content=body if body == CHAT else chunks(), headers=HEADERS)
+        response = await http.post(url + PATH, content=body if isinstance(body, bytes) else chunks(), headers=HEADERS)
         return seen(response.status_code, response.headers, response.content), response.request.extensions
 
 

@@ -115,6 +115,25 @@ def test_install_changes_nothing(name, case, setup):
         assert s.charged()["requests"] > leases
 
 
+@pytest.mark.parametrize("error", [None, "unknown field: stream_options", "unknown model"])
+@pytest.mark.parametrize("name", [name for name in NAMES if "boto" not in name])
+def test_a_program_does_not_notice_that_its_stream_is_asked_for_the_usage(name, error, priced):
+    s = priced(latency_s=0.02, headers=False)
+    rejection = {"status": 400, "body": {"error": {"message": error}}}
+    if error == "unknown model":
+        s.account.reset(script=[rejection] * 2)
+    expected = programs.run(name, s.url, "stream")
+    assert ("unknown model" if error == "unknown model" else "[DONE]") in str(expected)
+    if error == "unknown field: stream_options":
+        s.account.reset(script=[rejection], output=20, latency_s=0.02, token_s=0, headers=False)
+
+    with s.install():
+        assert programs.run(name, s.url, "stream") == expected
+    eventually("the lease is released", lambda: s.stats()["held"] == 0)
+    [row] = s.client.daily_usage(prefix=s.name)
+    assert row.get("billed", {}).get("output") == (20 if error is None else None)
+
+
 @pytest.mark.parametrize("name", NAMES)
 def test_an_error_of_ratequeue_is_raised_as_it_is(name, setup):
     s = setup()

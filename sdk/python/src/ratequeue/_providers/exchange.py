@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Optional
 
-from .._billing import NOTHING, USAGE_HINT, Items, has_input, is_billed_by_tokens, warn_if_input_is_free
+from .._billing import NOTHING, Items, has_input, is_billed_by_tokens, warn_if_input_is_free
 from .._core.feedback import Ending, Feedback, Observation, Outcome
 from .._core.limits import View
 from .._core.log import warn_once
@@ -233,9 +233,9 @@ class Exchange:
         if self._priced and self._request.has_prompt:
             warn_if_input_is_free(resource, self._load)
         if response.lacks_usage:
-            message = "a response for %s has no usage, so its %s is an estimate. %s"
+            message = "a response for %s has no usage, so its %s is an estimate"
             amount = "spend" if self._priced else "charge to budgets"
-            warn_once(("estimated spend", resource), message, resource, amount, USAGE_HINT)
+            warn_once(("estimated spend", resource), message, resource, amount)
 
     def _charge(self, response: ProviderResponse, outcome: Outcome) -> Tally:
         """Returns the tokens that the request has used. Unknown parts keep their charge."""

@@ -23,7 +23,7 @@ from .._async.lease import Lease
 from .._core.feedback import Ending
 from .._providers.response import ProviderResponse
 from .._providers.stream_usage import UsageFilter
-from . import patches, routes, signing
+from . import controls, patches, routes, signing
 from .attempt import Attempt
 from .outgoing import Changes, Outgoing
 from .policy import Policy, Request, content_of, is_repeatable
@@ -69,14 +69,30 @@ def hook(send: Any) -> Any:
 
 
 class _CompleteHeaders(CIMultiDict[str]):
-    """Headers that already include the session's defaults, apart from those that were removed."""
+    """Headers that already include the session's defaults, apart from those that were removed.
+
+    aiohttp follows redirects itself, and removes ``Authorization`` when one leaves the origin. The proxy's headers go with it.
+    """
+
+    def pop(self, key: str, *default: Any) -> Any:  # type: ignore[override]
+        self._before_removing(key)
+        return super().pop(key, *default)
+
+    def popall(self, key: str, *default: Any) -> Any:  # type: ignore[override]
+        self._before_removing(key)
+        return super().popall(key, *default)
+
+    def _before_removing(self, key: str) -> None:
+        if key.lower() == "authorization":
+            for name in controls.find(self):
+                del self[name]
 
 
 def hook_headers(prepare: Any) -> Any:
     """Returns the replacement of ``ClientSession._prepare_headers``, which adds the session's defaults."""
 
     def preparing(session: Any, headers: Any) -> Any:
-        return CIMultiDict(headers) if isinstance(headers, _CompleteHeaders) else prepare(session, headers)
+        return _CompleteHeaders(headers) if isinstance(headers, _CompleteHeaders) else prepare(session, headers)
 
     return preparing
 
@@ -110,7 +126,9 @@ async def _transmit(outgoing: Outgoing, session: Any, send: Callable[..., Any], 
         try:
             size = outgoing.error_bytes(response.status)
             start = await _peek(response.content, size) if size else b""
-            if not outgoing.repeats(response.status, response.headers, start, is_repeatable(arguments.get("data"))):
+            # After a redirect, the response may be from a proxy at another origin.
+            headers = {} if response.history else response.headers
+            if not outgoing.repeats(response.status, headers, start, is_repeatable(arguments.get("data"))):
                 if checks_later:
                     await check(response) if callable(check) else response.raise_for_status()
                 return response

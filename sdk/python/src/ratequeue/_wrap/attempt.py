@@ -97,6 +97,8 @@ class Attempt:
         self.assumes_no_cap = False
         """True if an unknown resource is taken to have no cap for which the maximum must be reserved."""
         self.lease: Optional[LeaseView] = None
+        self._cost: Optional[Cost] = None
+        """The function that prices :attr:`lease`. The lease of an outage mode is never billed, so it has none."""
         self.nodes: Sequence[str] = ()
         """The URLs of the cluster that has granted :attr:`lease`."""
         self.learned: Optional[Estimates] = None
@@ -158,7 +160,7 @@ class Attempt:
     @property
     def pays(self) -> bool:
         """True if the lease is billed for money."""
-        return self.lease is not None and (self.lease.spend is not None or self.terms.cost is not None)
+        return self.lease is not None and (self.lease.spend is not None or self._cost is not None)
 
     @property
     def is_billed(self) -> bool:
@@ -183,7 +185,8 @@ class Attempt:
         self._reservation = load if isinstance(load, Reservation) else None
         load = without_reservation(load)
         self.lease, self.nodes, self.learned = lease._state.grant.view, core.settings.urls, estimates
-        lane, has_cost = lease.lane if self.is_billed else None, self.terms.cost is not None
+        self._cost = None if lease.degraded else self.terms.cost
+        lane, has_cost = lease.lane if self.is_billed else None, self._cost is not None
         self.exchange = Exchange(
             self.request, self.resource, load, estimates, self.estimated, self.pays, lane, has_cost
         )
@@ -230,7 +233,7 @@ class Attempt:
         return self.request.model.name if self.request.model else None
 
     def _with_cost(self, feedback: Feedback) -> Feedback:
-        cost, response = self.terms.cost, self.exchange.response
+        cost, response = self._cost, self.exchange.response
         if cost is None or (items := self.exchange.items_for_cost(feedback)) is None:
             return feedback
         bill = (response and response.bill) or Bill()
