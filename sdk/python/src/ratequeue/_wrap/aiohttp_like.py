@@ -74,11 +74,11 @@ class _CompleteHeaders(CIMultiDict[str]):
     aiohttp follows redirects itself, and removes ``Authorization`` when one leaves the origin. The proxy's headers go with it.
     """
 
-    def pop(self, key: str, *default: Any) -> Any:  # type: ignore[override]
+    def pop(self, key: str, *default: Any) -> Any:
         self._before_removing(key)
         return super().pop(key, *default)
 
-    def popall(self, key: str, *default: Any) -> Any:  # type: ignore[override]
+    def popall(self, key: str, *default: Any) -> Any:
         self._before_removing(key)
         return super().popall(key, *default)
 
