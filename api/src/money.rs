@@ -52,12 +52,10 @@ pub(crate) fn billed<'de, D: Deserializer<'de>>(
 /// Reads an amount in millionths, or as currency.
 pub(crate) fn amount<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u64>, D::Error> {
     const EXPECTED: &str = "expected millionths, such as 250000, or currency, such as \"0.25\"";
-    match Value::deserialize(d)? {
-        Value::Null => Ok(None),
-        // Without a decimal point, the text could be either.
-        Value::String(text) if text.contains('.') => {
-            money::parse(&text).map(Some).map_err(D::Error::custom)
-        }
-        other => other.as_u64().map(Some).ok_or_else(|| D::Error::custom(EXPECTED)),
+    let Some(value) = Option::<Value>::deserialize(d)? else { return Ok(None) };
+    // Without a decimal point, the text could be either.
+    match value.as_str().filter(|text| text.contains('.')) {
+        Some(text) => money::parse(text).map(Some).map_err(D::Error::custom),
+        None => value.as_u64().map(Some).ok_or_else(|| D::Error::custom(EXPECTED)),
     }
 }
