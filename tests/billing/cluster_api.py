@@ -3,9 +3,11 @@
 import asyncio
 import time
 from collections.abc import Iterable
+from contextlib import suppress
+from functools import cached_property
 from typing import Any
 
-import httpx
+import aiohttp
 from calls import Json
 from workers import DEADLINE_S
 
@@ -13,10 +15,14 @@ from workers import DEADLINE_S
 class ClusterApi:
     def __init__(self, urls: Iterable[str]) -> None:
         self._urls = list(urls)
-        self._http = httpx.AsyncClient(trust_env=False, timeout=10)
+
+    @cached_property
+    def _http(self) -> aiohttp.ClientSession:
+        """Created on first use, because a session needs a running event loop."""
+        return aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=10))
 
     async def close(self) -> None:
-        await self._http.aclose()
+        await self._http.close()
 
     async def items(self, path: str, **query: str) -> list[Json]:
         page = await self.request("GET", path, params={"limit": 1000, **query})
@@ -27,12 +33,10 @@ class ClusterApi:
         deadline = time.monotonic() + DEADLINE_S
         while time.monotonic() < deadline:
             for url in self._urls:
-                try:
-                    response = await self._http.request(method, f"{url}/v1/{path}", **options)
-                except httpx.TransportError:
-                    continue
-                if not response.is_server_error:
-                    assert response.is_success, response.text
-                    return response.json()
+                with suppress(aiohttp.ClientError, TimeoutError):
+                    async with self._http.request(method, f"{url}/v1/{path}", **options) as response:
+                        if response.status < 500:
+                            assert response.ok, await response.text()
+                            return await response.json(content_type=None)
             await asyncio.sleep(0.2)
         raise AssertionError(f"no node completed {method} {path}")

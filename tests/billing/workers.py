@@ -61,7 +61,7 @@ class Worker:
         """Starts the program. `url` is that of the provider, or of a proxy."""
         urls = [url] if self.kind == "proxy" else [url, self._setup.node_urls]
         if self.kind in ("typescript", "proxy"):
-            output = await self._spawn("node", "--expose-gc", self._setup.script, *urls)
+            output = await self._spawn("node", *["--expose-gc"] * stress, self._setup.script, *urls)
         else:
             script = Path(__file__).with_name("python_worker.py")
             output = await self._spawn(sys.executable, script, self.kind, *urls, *["--stress"] * stress)

@@ -1,7 +1,8 @@
 /**
  * A worker of the billing tests. tests/billing/workers.py describes its input and output, and calls.py a call.
  *
- * Usage: node --expose-gc billing-worker.js PROVIDER_URL [NODE_URLS]
+ * Usage: node [--expose-gc] billing-worker.js PROVIDER_URL [NODE_URLS]
+ * With --expose-gc it collects garbage every three seconds.
  * Without nodes it does not use RateQueue's client, and its URLs are those of proxies.
  */
 
