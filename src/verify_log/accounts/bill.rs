@@ -1,8 +1,7 @@
 //! Follows one lease from its grant to its last report.
 
 use ratequeue_limiter::{
-    EndDetails, LeaseState, LeaseView, Load, LogTime, Phase, ResourceName, ResourceSpec,
-    WorkOutcome, caps,
+    EndDetails, LeaseState, LeaseView, Load, LogTime, Phase, ResourceName, WorkOutcome, caps,
 };
 
 use super::balance::Balances;
@@ -10,6 +9,7 @@ use super::charge::{Charge, Progress};
 use super::daily::{Change, Sums, known_day};
 use super::dropped::Rows;
 use super::entry::{Entry, Version};
+use super::measure::Measure;
 use super::request::{Request, dimension};
 use super::usage::{Kind, Report, Usage};
 
@@ -44,18 +44,14 @@ struct End {
 }
 
 impl Bill {
-    /// Starts the recount at a grant, of which the load and the definition may be unknown.
-    pub fn new(
-        entry: Entry<'_>,
-        resource: &ResourceName,
-        terms: Option<(Load, &ResourceSpec)>,
-    ) -> Self {
+    /// Starts the recount at a grant, of which the usage may be unknown.
+    pub fn new(entry: Entry<'_>, resource: &ResourceName, usage: Option<Usage>) -> Self {
         Self {
             resource: resource.clone(),
             version: entry.version(resource),
             index: entry.index,
             granted: entry.state.now(),
-            usage: terms.map(|(load, spec)| Usage::new(load, entry.prices(spec))),
+            usage,
             charges: Vec::new(),
             rows: None,
             end: None,
@@ -73,10 +69,13 @@ impl Bill {
 
     /// Checks that a new lease has a price, and was charged to every budget that it must be.
     pub fn check_grant(&self, entry: Entry<'_>, request: Request<'_>) -> Option<String> {
+        request.terms?;
         if !request.spec.prices.is_empty() && self.usage.as_ref()?.spend.is_none() {
             return Some("has a load without a price".to_owned());
         }
-        let is_charged = |name: &ResourceName| self.charges.iter().any(|it| it.budget == *name);
+        let is_charged = |name: &ResourceName| {
+            request.has_paid(name) || self.charges.iter().any(|it| it.budget == *name)
+        };
         let is_usable = |name: &ResourceName| {
             entry.exists(name)
                 && entry.spec(name).is_some_and(|budget| request.is_eligible(name, &budget))
@@ -105,9 +104,13 @@ impl Bill {
         let spec = entry.spec(&self.resource).filter(|_| is_tracked);
         self.usage.take_if(|_| spec.is_none());
         let usage = self.usage.as_mut()?;
-        let used = usage.report(report, spec.as_deref()?, entry.knows_endings());
+        let used = usage.report(entry, report, spec.as_deref()?);
+        let paid = report.details.and_then(|details| details.paid.as_deref()).unwrap_or_default();
         for charge in self.charges.iter_mut().filter(|_| !usage.is_waived) {
-            charge.report(used.as_ref(), usage.spend, report.kind == Kind::Release);
+            charge.is_paid = paid.contains(&charge.budget);
+            if !charge.is_paid {
+                charge.report(used.as_ref(), usage.spend, report.kind == Kind::Release);
+            }
         }
         used
     }
@@ -145,8 +148,9 @@ impl Bill {
             let verb = if details.is_waived { "was" } else { "was not" };
             Some(format!("{verb} waived as throttled, contrary to its reports"))
         } else {
-            let [spend, due] = [details.spend, usage.spend].map(|spend| spend.unwrap_or(0));
-            (details.spend != usage.spend)
+            let [spend, due] =
+                [details.spend, usage.billed_spend()].map(|spend| spend.unwrap_or(0));
+            (details.spend != usage.billed_spend())
                 .then(|| format!("ended with a spend of {spend}, but its prices give {due}"))
         }
     }
@@ -166,14 +170,14 @@ impl Bill {
             !is_amendable && self.is_plain() && release.outcome == Some(WorkOutcome::Throttled);
         self.usage.take_if(|_| !is_kept || is_untracked || entry.version(name) != self.version);
 
-        let spent = self.usage.as_ref()?.spend;
+        let (spent, estimate) = self.usage.as_ref().map(|it| (it.billed_spend(), it.measure()))?;
         if is_amendable {
             let used = self.report(entry, release).unwrap_or_else(|| counted.clone());
             let usage = self.usage.as_ref()?;
-            let more =
-                (!usage.is_waived).then(|| Sums::of_lease(&used, usage.spend, usage.is_measured));
+            let more = (!usage.is_waived)
+                .then(|| Sums::of_lease(&used, usage.billed_spend(), usage.measure()));
             let change = Change {
-                less: Sums::of_lease(&counted, spent, false),
+                less: Sums::of_lease(&counted, spent, estimate),
                 more: more.unwrap_or_default(),
             };
             return (day? == known_day(entry)?).then_some(change);
@@ -204,12 +208,12 @@ impl Bill {
     /// The addition to its rows if it ends without a release; `None` if that is unknown.
     pub fn estimate(&self) -> Option<Change> {
         let usage = self.usage.as_ref().filter(|usage| usage.total.is_none())?;
-        Some(Sums::of_lease(&usage.load, usage.spend, false).into())
+        Some(Sums::of_lease(&usage.load, usage.billed_spend(), usage.measure()).into())
     }
 
-    /// Returns true if the release had the real usage; `None` if that is unknown.
-    pub fn is_measured(&self) -> Option<bool> {
-        self.usage.as_ref().map(|usage| usage.is_measured)
+    /// The certainty of its bill; `None` if that is unknown.
+    pub fn measure(&self) -> Option<Measure> {
+        self.usage.as_ref().map(Usage::measure)
     }
 
     /// Ends the recount of the usage, because the rules have changed within an entry.

@@ -14,9 +14,11 @@ use super::charge::Charge;
 use super::daily::{Change, Daily, Sums, Table};
 use super::dropped::{Dropped, Rows};
 use super::entry::Entry;
+use super::measure::Measure;
 use super::rejections;
 use super::request::Request;
-use super::usage::{Kind, Report};
+use super::terms::{self, Terms};
+use super::usage::{Kind, Report, Usage};
 use crate::verify_log::limit::Held;
 
 /// The recounts, and the breaches of the present entry.
@@ -30,6 +32,7 @@ pub struct Books {
     daily: Daily,
     monthly: Daily,
     dropped: Dropped,
+    pub terms: Terms,
     /// The rejected acquires of the present entry whose events have yet to come.
     pub rejected: VecDeque<Acquire>,
     /// The leases that the present entry concerns.
@@ -110,6 +113,7 @@ impl Books {
             self.bills.retain(|lease, _| entry.state.request(*lease).is_some());
             self.prune_at = 2 * self.bills.len();
         }
+        self.terms.finish(entry.state);
         let breaches = std::mem::take(&mut self.breaches);
         self.monthly.restart_if(self.daily.restarts());
         let [daily, monthly] =
@@ -140,7 +144,11 @@ impl Books {
         let spec = spec.filter(|spec| !(is_fast && spec.is_billed()));
         let view = entry.state.lease(lease, entry.state.now());
         let (load, lane) = view.map(|view| (view.load, view.lane)).unzip();
-        let mut bill = Bill::new(entry, resource, load.zip(spec.as_deref()));
+        let terms = self.terms.get(lease, entry.state);
+        let is_paid = terms.map(|terms| terms.paid.is_some()).or(is_fast.then_some(false));
+        let known = load.zip(spec.as_deref()).zip(is_paid);
+        let usage = known.map(|((load, spec), is_paid)| Usage::new(entry, load, spec, is_paid));
+        let mut bill = Bill::new(entry, resource, usage);
         bill.rows = spec.zip(lane).map(|(spec, lane)| Rows::new(&spec, lane));
         self.bills.insert(lease, bill);
         self.touched.insert(lease);
@@ -164,10 +172,13 @@ impl Books {
 
         let (view, spec) =
             (entry.state.lease(lease, entry.state.now())?, entry.spec(&bill.resource)?);
-        let request = Request::of(&view, &spec);
+        let terms = self.terms.get(lease, entry.state);
+        let request = Request::of(&view, &spec, terms.as_ref());
         let is_enforced = request.names(&spec.budgets, budget);
         let mut reasons = || rejections::reasons(entry, &mut self.balances, request, budget);
-        if !is_enforced && !request.names(&spec.shadow_budgets, budget) {
+        if terms.is_none() {
+            bill.charges.last_mut()?.recount(entry, request, is_over)
+        } else if !is_enforced && !request.names(&spec.shadow_budgets, budget) {
             foreign()
         } else if is_over && is_enforced {
             Some(format!("was granted over the enforced budget {budget}"))
@@ -215,12 +226,15 @@ impl Books {
             let (view, spec) =
                 (entry.state.lease(*lease, entry.state.now())?, entry.spec(resource)?);
             let fault = (details.budget.as_deref()?, *reason);
-            return rejections::by_budget(entry, balances, Request::of(&view, &spec), fault);
+            let terms = self.terms.get(*lease, entry.state)?;
+            let request = Request::of(&view, &spec, Some(&terms));
+            return rejections::by_budget(entry, balances, request, fault);
         }
         let EventKind::Refused { budget, rejection, .. } = kind else { return None };
         let acquire = rejections::is_judged(kind).then(|| self.rejected.pop_front())??;
         let (Acquire { load, lane, metadata, .. }, spec) = (&acquire, entry.spec(resource)?);
-        let request = Request { resource, spec: &spec, load, lane: lane.as_ref(), metadata };
+        let terms = Some(&terms::of(&acquire, entry.state.feature_level()));
+        let request = Request { resource, spec: &spec, load, lane: lane.as_ref(), metadata, terms };
         match budget {
             Some(budget) => rejections::by_budget(entry, balances, request, (budget, *rejection)),
             None => rejections::early(entry, balances, (request, &acquire), held),
@@ -243,7 +257,13 @@ impl Books {
                 );
                 self.touched.insert(*lease);
             } else if let Command::Release(Release {
-                lease, used, feedback, billed, basis, ..
+                lease,
+                used,
+                feedback,
+                billed,
+                basis,
+                details,
+                ..
             }) = command
             {
                 let (used, billed) = (used.as_ref(), billed.as_ref());
@@ -252,6 +272,7 @@ impl Books {
                     billed,
                     outcome: feedback.outcome,
                     basis: *basis,
+                    details: details.as_deref(),
                     kind: Kind::Release,
                 };
                 if outcome.is_ok() {
@@ -289,13 +310,13 @@ impl Books {
         }
         let counts =
             matches!(state, LeaseState::Released | LeaseState::Expired) && !details.is_waived;
-        let is_measured = match entry.knows_endings() {
-            false => Some(used.is_some()),
-            true if *state == LeaseState::Expired => Some(false),
-            true => self.bills.get(lease).and_then(Bill::is_measured),
+        let measure = match entry.knows_endings() {
+            false => Some(Measure::whole(details.spend, used.is_some())),
+            true if *state == LeaseState::Expired => Some(Measure::whole(details.spend, false)),
+            true => self.bills.get(lease).and_then(Bill::measure),
         };
         let usage = details.dimensions.unwrap_or(Load::Scalar(used.unwrap_or(*load)));
-        let more = is_measured.map(|it| Sums::of_lease(&usage, details.spend, it).into());
+        let more = measure.map(|it| Sums::of_lease(&usage, details.spend, it).into());
         self.count(entry, *lease, if counts { more } else { Some(Change::default()) });
     }
 
@@ -357,7 +378,8 @@ impl Books {
             && let Some(view) = entry.state.lease(lease, entry.state.now()).filter(|it| !it.is_fast)
             && let Some(spec) = entry.spec(&resource)
         {
-            wrong.extend(bill.check_grant(entry, Request::of(&view, &spec)));
+            let terms = self.terms.get(lease, entry.state);
+            wrong.extend(bill.check_grant(entry, Request::of(&view, &spec, terms.as_ref())));
         }
         if bill.is_closed() {
             self.bills.remove(&lease);

@@ -22,6 +22,8 @@ pub struct Charge {
     is_recounted: bool,
     /// True once a correction may name a limit differently from the grant.
     may_be_renamed: bool,
+    /// True if the release has stated that another lease has charged the budget.
+    pub is_paid: bool,
 }
 
 /// The charge under one limit.
@@ -72,6 +74,7 @@ impl Charge {
             limits: charged.iter().map(|(name, units)| (name.clone(), line(*units))).collect(),
             is_recounted: false,
             may_be_renamed: false,
+            is_paid: false,
         }
     }
 
@@ -144,6 +147,7 @@ impl Charge {
         balances: &mut Balances,
         lease: Progress,
     ) -> Vec<String> {
+        let lease = Progress { is_undone: lease.is_undone || self.is_paid, ..lease };
         let is_unchanged = entry.version(&self.budget) == self.version;
         self.may_be_renamed |= entry.state.feature_level() >= LEVEL_EDITS
             && !(self.is_recounted && (is_unchanged || self.has_its_limits(entry)));

@@ -1,6 +1,6 @@
 //! Compares the usage rows of today and of this month with the leases that have ended.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use ratequeue_limiter::{
     Calendar, CalendarPeriod, LaneName, Load, LogTime, ResourceName, RowName, State, UsageFilter,
@@ -8,6 +8,7 @@ use ratequeue_limiter::{
 };
 
 use super::entry::Entry;
+use super::measure::Measure;
 
 const DAY_S: i64 = 24 * 60 * 60;
 
@@ -21,6 +22,8 @@ pub struct Sums {
     /// `None` in a row that does not know it.
     estimated_spend: Option<u64>,
     dimensions: BTreeMap<String, u64>,
+    billed: BTreeMap<String, u64>,
+    unpriced: BTreeSet<String>,
 }
 
 /// The effect of one lease on a row.
@@ -199,14 +202,16 @@ impl Daily {
 
 impl Sums {
     /// The addition for a lease that was released or has expired.
-    pub fn of_lease(usage: &Load, spend: Option<u64>, is_measured: bool) -> Self {
+    pub fn of_lease(usage: &Load, spend: Option<u64>, measure: Measure) -> Self {
         Self {
             leases: 1,
-            estimated: (!is_measured).into(),
+            estimated: measure.is_estimated.into(),
             used: usage.total(),
             spend,
-            estimated_spend: spend.filter(|_| !is_measured),
+            estimated_spend: spend.and(Some(measure.estimated_spend)),
             dimensions: usage.dimensions().map(|(name, units)| (name.to_string(), units)).collect(),
+            billed: measure.billed,
+            unpriced: measure.unpriced,
         }
     }
 
@@ -225,6 +230,10 @@ impl Sums {
         for (name, units) in more.dimensions {
             add(self.dimensions.entry(name).or_default(), units);
         }
+        for (name, units) in more.billed {
+            add(self.billed.entry(name).or_default(), units);
+        }
+        self.unpriced.extend(more.unpriced);
         self
     }
 
@@ -241,21 +250,43 @@ impl Sums {
                 self.estimated_spend.and(due.estimated_spend).unwrap_or(0),
             ),
         ];
-        // A full row takes no further dimension.
-        let has_space = self.dimensions.len() < caps::DIMENSIONS_PER_LOAD_MAX;
-        let names = self.dimensions.keys().chain(due.dimensions.keys().filter(|_| has_space));
-        let units = |sums: &Self, name: &str| sums.dimensions.get(name).copied().unwrap_or(0);
-        let dimensions = names.map(|name| (name.as_str(), units(self, name), units(due, name)));
-        let (name, sum, due) = totals.into_iter().chain(dimensions).find(|it| it.1 != it.2)?;
-        Some(format!("{name} {sum} instead of {due}"))
+        let wrong = totals.into_iter().find(|(_, sum, due)| sum != due);
+        let total = wrong.map(|(name, sum, due)| format!("{name} {sum} instead of {due}"));
+        let is_full = self.unpriced.len() >= caps::BILLED_DIMENSIONS_MAX;
+        let lacks_other_prices = self.unpriced != due.unpriced && !is_full;
+        total
+            .or_else(|| {
+                difference(&self.dimensions, &due.dimensions, caps::DIMENSIONS_PER_LOAD_MAX)
+            })
+            .or_else(|| {
+                let wrong = difference(&self.billed, &due.billed, caps::BILLED_DIMENSIONS_MAX)?;
+                Some(format!("billed {wrong}"))
+            })
+            .or_else(|| {
+                let describe =
+                    || format!("unpriced {:?} instead of {:?}", self.unpriced, due.unpriced);
+                lacks_other_prices.then(describe)
+            })
     }
 }
 
+/// Describes the first dimension that differs. A row with `max` dimensions takes no further one.
+fn difference(
+    row: &BTreeMap<String, u64>,
+    due: &BTreeMap<String, u64>,
+    max: usize,
+) -> Option<String> {
+    row.keys().chain(due.keys().filter(|_| row.len() < max)).find_map(|name| {
+        let [sum, due] = [row, due].map(|sums| sums.get(name).copied().unwrap_or(0));
+        (sum != due).then(|| format!("{name} {sum} instead of {due}"))
+    })
+}
+
 impl From<UsageRow> for Sums {
-    fn from(
-        UsageRow { leases, estimated, used, spend, estimated_spend, dimensions, .. }: UsageRow,
-    ) -> Self {
-        Self { leases, estimated, used, spend, estimated_spend, dimensions }
+    fn from(row: UsageRow) -> Self {
+        let UsageRow { leases, estimated, used, spend, estimated_spend, dimensions, .. } = row;
+        let (billed, unpriced) = (row.billed, row.unpriced);
+        Self { leases, estimated, used, spend, estimated_spend, dimensions, billed, unpriced }
     }
 }
 

@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use ratequeue_limiter::{
-    BudgetEvent, CurrentPeriod, Event, EventKind, LEVEL_ENDINGS, LEVEL_FEES, LimitSpec, Prices,
-    ResourceName, ResourceSpec, ResourceUsage, ResourceView, State,
+    BudgetEvent, CurrentPeriod, Event, EventKind, LEVEL_EDITS, LEVEL_ENDINGS, LEVEL_FEES,
+    LimitSpec, Prices, ResourceName, ResourceSpec, ResourceUsage, ResourceView, State,
 };
 
-use super::request::with_free_load;
+use super::prices::with_free_load;
 
 /// The log indexes of the changes that can have affected a name. Equal versions mean that no
 /// operator has changed, deleted or set the usage of it in between.
@@ -72,6 +72,11 @@ impl Entry<'_> {
     /// Returns true if leases can be unused or estimated, and a late report sets the bill.
     pub fn knows_endings(&self) -> bool {
         self.state.feature_level() >= LEVEL_ENDINGS
+    }
+
+    /// Returns true if a bill has a measured and an estimated part, and rows keep its items.
+    pub fn itemizes(&self) -> bool {
+        self.state.feature_level() >= LEVEL_EDITS
     }
 
     /// The prices of a resource, with the one that is implied at this feature level.

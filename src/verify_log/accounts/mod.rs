@@ -7,7 +7,7 @@
 //!
 //! The log does not say where in an entry a new definition took effect, and a checkpoint does not
 //! show the prices and reports of its leases. A lease that either concerns is checked only against
-//! what it was charged.
+//! what it was charged. The same holds for a waiter of the checkpoint, whose terms are unknown.
 
 mod balance;
 mod bill;
@@ -16,8 +16,12 @@ mod charge;
 mod daily;
 mod dropped;
 mod entry;
+mod measure;
+mod names;
+mod prices;
 mod rejections;
 mod request;
+mod terms;
 mod usage;
 
 use std::collections::HashMap;
@@ -69,6 +73,7 @@ impl Accounts {
         self.reports_period =
             replayed.commands.iter().any(|command| matches!(command, Command::BeginPeriod(_)));
         replayed.applied.events.iter().for_each(|event| self.changes.record(self.index, event));
+        self.books.terms.begin(replayed, self.level, state);
         self.books.rejected = rejections::acquires(replayed, state);
     }
 

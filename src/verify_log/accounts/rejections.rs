@@ -3,14 +3,14 @@
 use std::collections::{HashMap, VecDeque};
 
 use ratequeue_limiter::{
-    Acquire, Call, Command, EventKind, LaneName, LeaseId, LimitSpec, Load, LogTime, Refusal,
-    Rejection, ResourceName, ResourceSpec, State, caps,
+    Acquire, BudgetFault, Call, Command, EventKind, LaneName, LeaseId, LimitSpec, Load, LogTime,
+    Outcome, Refusal, Rejection, ResourceName, ResourceSpec, SPEND, State, caps,
 };
 use ratequeue_raft::Replayed;
 
 use super::balance::Balances;
 use super::entry::Entry;
-use super::request::{Request, units};
+use super::request::{Request, counts, units};
 use crate::verify_log::limit::Held;
 
 /// Returns true for the rejection of an arrival by a budget, a limit or a pause.
@@ -29,6 +29,7 @@ pub fn acquires(replayed: &Replayed, state: &State) -> VecDeque<Acquire> {
         if let Command::Acquire(acquire) | Command::Call(Call { acquire, .. }) = command
             && let Err(Refusal::Budget(_) | Refusal::LimitExceeded(_) | Refusal::Paused { .. }) =
                 outcome
+            && !is_earmarked(outcome)
             && !state.has_lease_for(&acquire.request)
         {
             acquires.push_back(acquire.clone());
@@ -36,6 +37,11 @@ pub fn acquires(replayed: &Replayed, state: &State) -> VecDeque<Acquire> {
     }
     let events = replayed.applied.events.iter().filter(|event| is_judged(&event.kind));
     if events.count() == acquires.len() { acquires } else { VecDeque::new() }
+}
+
+/// Returns true for a rejection by earmarks, which has no event.
+fn is_earmarked(outcome: &Outcome) -> bool {
+    matches!(outcome, Err(Refusal::Budget(it)) if matches!(it.fault, BudgetFault::Earmarked(_)))
 }
 
 /// Checks the rejection of a request by a budget.
@@ -46,14 +52,12 @@ pub fn by_budget(
     (budget, reason): (&str, Rejection),
 ) -> Option<String> {
     let entries = &request.spec.budgets;
-    let is_justified = if reason == Rejection::BadRequest {
-        entries.iter().any(|entry| request.budget(entry).is_none())
-    } else {
-        ResourceName::new(budget).is_ok_and(|name| {
+    let is_unnamed = |entry| request.budget(entry).is_none();
+    let is_justified = (reason == Rejection::BadRequest && entries.iter().any(is_unnamed))
+        || ResourceName::new(budget).is_ok_and(|name| {
             request.names(entries, &name)
                 && reasons(entry, balances, request, &name).is_none_or(|all| all.contains(&reason))
-        })
-    };
+        });
     let load = request.load.total();
     (!is_justified).then(|| format!("the budget {budget} rejected a load of {load} without cause"))
 }
@@ -84,6 +88,7 @@ pub fn reasons(
         (Rejection::LoadExceedsCapacity, budget.limits.values().any(is_too_large)),
         (Rejection::DimensionNeeded, budget.limits.values().any(needs_map)),
         (Rejection::InvalidBudget, !request.is_eligible(name, &budget)),
+        (Rejection::BadRequest, request.lacks_price() && counts(&budget, SPEND)),
         // There was no space for the instance.
         (Rejection::QueueFull, !entry.exists(name)),
     ];

@@ -1,9 +1,12 @@
-//! The price of a request, the names of its budgets, and its cost under their limits.
+//! The budgets of a request, and its cost under their limits.
 
 use ratequeue_limiter::{
-    BudgetEntry, Cost, Grants, LaneName, LeaseView, LimitSpec, Load, Metadata, PriceKey, Prices,
+    BillTerms, BudgetEntry, Cost, Grants, LaneName, LeaseView, LimitSpec, Load, Metadata,
     ResourceName, ResourceSpec, SPEND,
 };
+
+use super::names::expand;
+use super::prices::{load_rate, own_rate, price, with_free_load};
 
 /// The two spellings of a dimension.
 pub const SPELLINGS: [(&str, &str); 2] = [("input", "input_tokens"), ("output", "output_tokens")];
@@ -16,31 +19,39 @@ pub struct Request<'a> {
     pub load: &'a Load,
     pub lane: Option<&'a LaneName>,
     pub metadata: &'a Metadata,
+    /// `None` if they are unknown.
+    pub terms: Option<&'a BillTerms>,
 }
 
 impl<'a> Request<'a> {
-    pub fn of(lease: &'a LeaseView, spec: &'a ResourceSpec) -> Self {
+    pub fn of(lease: &'a LeaseView, spec: &'a ResourceSpec, terms: Option<&'a BillTerms>) -> Self {
         let LeaseView { resource, load, lane, metadata, .. } = lease;
-        Self { resource, spec, load, lane: lane.as_ref(), metadata }
+        Self { resource, spec, load, lane: lane.as_ref(), metadata, terms }
     }
 
     /// The budget that an entry names; `None` if that is no valid name.
     pub fn budget(&self, entry: &BudgetEntry) -> Option<ResourceName> {
-        let text = entry.without_fallbacks();
-        let Some((prefix, field)) = text.trim_end_matches('}').split_once('{') else {
-            return ResourceName::new(&text).ok();
-        };
-        let value = match field.strip_prefix("metadata.") {
-            Some(key) => self.metadata.get(key).map(String::as_str).map(ResourceName::encode),
-            None => self.lane.map(ToString::to_string),
-        };
-        let value = value.as_deref().unwrap_or("default");
-        ResourceName::new(&format!("{prefix}{value}")).ok().filter(|_| !value.is_empty())
+        let default =
+            self.terms.is_some_and(|it| it.names_default_lane).then_some(LaneName::DEFAULT);
+        expand(entry, self.lane.or(default.as_ref()), self.metadata)
     }
 
-    /// Returns true if one of the entries names the budget.
+    /// Returns true if another lease has charged the budget for this request.
+    pub fn has_paid(&self, budget: &ResourceName) -> bool {
+        self.terms.and_then(|terms| terms.paid.as_ref()).is_some_and(|paid| paid.contains(budget))
+    }
+
+    /// Returns true if one of the entries names the budget, and it applies to the request.
     pub fn names(&self, entries: &[BudgetEntry], budget: &ResourceName) -> bool {
-        entries.iter().any(|entry| self.budget(entry).as_ref() == Some(budget))
+        !self.has_paid(budget) && entries.iter().any(|it| self.budget(it).as_ref() == Some(budget))
+    }
+
+    /// Returns true if the work needs one of some prices, and the resource has none of them.
+    pub fn lacks_price(&self) -> bool {
+        let keys = self.terms.and_then(|terms| terms.priced_by.as_ref());
+        keys.is_some_and(|keys| {
+            keys.iter().all(|it| own_rate(&self.spec.prices, it.as_str()).is_none())
+        })
     }
 
     pub fn is_eligible(&self, name: &ResourceName, budget: &ResourceSpec) -> bool {
@@ -55,7 +66,7 @@ impl<'a> Request<'a> {
         units(
             &limit.cost,
             Some(self.load),
-            price(&with_free_load(&self.spec.prices), self.load).filter(|_| !is_free),
+            price(&with_free_load(&self.spec.prices), self.load, load_rate).filter(|_| !is_free),
         )
     }
 }
@@ -91,38 +102,7 @@ pub fn dimension(load: &Load, name: &str) -> Option<u64> {
 }
 
 /// A name, followed by its other spelling.
-fn spellings(name: &str) -> impl Iterator<Item = &str> {
+pub fn spellings(name: &str) -> impl Iterator<Item = &str> {
     let pairs = SPELLINGS.into_iter().flat_map(|(short, long)| [(short, long), (long, short)]);
     [name].into_iter().chain(pairs.filter(move |pair| pair.0 == name).map(|pair| pair.1))
-}
-
-/// Adds a price of 0 for a scalar load, if the only price is that of a request.
-pub fn with_free_load(prices: &Prices) -> Prices {
-    let mut all = (**prices).clone();
-    if all.keys().map(PriceKey::as_str).eq(["one"]) {
-        all.extend(PriceKey::new("load").map(|key| (key, 0)));
-    }
-    all.into()
-}
-
-/// The spend of one lease with this usage; `None` without prices, or if a part has none.
-pub fn price(prices: &Prices, usage: &Load) -> Option<u64> {
-    if prices.is_empty() || dimension(usage, SPEND).is_some() {
-        return None;
-    }
-    let find = |name: &str| spellings(name).find_map(|name| prices.get(name).copied());
-    let scalar = matches!(usage, Load::Scalar(_)).then(|| ("load", usage.total()));
-    let parts = usage.dimensions().map(|(name, units)| (name.as_str(), units)).chain(scalar);
-
-    let mut sum = u128::from(find("one").unwrap_or(0));
-    for (name, units) in parts.filter(|(_, units)| *units > 0) {
-        let defaults: &[&str] = match name {
-            "cache_write_1h" => &["cache_write", "input"],
-            "cache_read" | "cache_write" => &["input"],
-            _ => &[],
-        };
-        let price = find(name).or_else(|| defaults.iter().find_map(|name| find(name)))?;
-        sum = sum.saturating_add(u128::from(price) * u128::from(units));
-    }
-    Some(u64::try_from(sum.div_ceil(1_000_000)).unwrap_or(u64::MAX))
 }

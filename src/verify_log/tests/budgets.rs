@@ -12,6 +12,7 @@ use super::*;
 mod copies;
 mod edits;
 mod in_full;
+mod itemized;
 mod random;
 
 const DAY_MS: u64 = 86_400_000;
@@ -69,7 +70,7 @@ fn capped_resource(rule: Rule, cost: Cost) -> ResourceSpec {
 fn model_resource(input_price: u64) -> ResourceSpec {
     ResourceSpec {
         budgets: budget_entries(&["tenant:{lane}"]),
-        shadow_budgets: budget_entries(&["user:{metadata.user}"]),
+        shadow_budgets: budget_entries(&["user:{metadata.user=default}"]),
         prices: prices(&[("input", input_price), ("output", 10_000_000)]),
         usage_days: 1,
         fail_fast: true,
@@ -203,7 +204,7 @@ fn a_grant_is_charged_to_exactly_its_budgets() {
         (|entry| omit_events(entry, "tenant:acme"), "not charged to its budget tenant:{lane}"),
         (
             |entry| omit_events(entry, "user:default"),
-            "not charged to its budget user:{metadata.user}",
+            "not charged to its budget user:{metadata.user=default}",
         ),
         (
             |entry| tenant_event(entry).resource = resource("tenant:b"),

@@ -2,7 +2,8 @@
 
 use rand::seq::{IndexedRandom, SliceRandom};
 use ratequeue_limiter::{
-    Basis, Call, Change, DeleteResource, Detach, LaneKey, LaneSpec, Patch, SetUsage,
+    Basis, BillDetails, BillTerms, Call, Change, DeleteResource, Detach, LEVEL_EDITS, LaneKey,
+    LaneSpec, Patch, SetUsage,
 };
 
 use super::*;
@@ -12,6 +13,7 @@ use crate::verify_log::tests::pace::assert_frequent;
 const MODELS: [&str; 2] = ["gpt", "model:a"];
 /// Budgets that those acquires charge. `a%7C1` is the user `a|1`, percent-encoded.
 const BUDGETS: [&str; 4] = ["tenant:a", "tenant:default", "user:a%7C1", "team"];
+const USER_ENTRIES: [&str; 2] = ["user:{metadata.user}", "user:{metadata.user=x}:{lane=b}/day"];
 /// The names that puts define: two models first, then the budgets.
 const DEFINITIONS: [&str; 6] = ["gpt", "model:*", "tenant:*", "user:*", "team", "tenant:a"];
 
@@ -25,6 +27,11 @@ struct History {
 }
 
 impl History {
+    /// Returns true with this probability, if the feature level has the billing of level 10.
+    fn is_new(&mut self, probability: f64) -> bool {
+        self.group.state.feature_level() >= LEVEL_EDITS && self.random.random_bool(probability)
+    }
+
     fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
         choices.choose(&mut self.random).unwrap().clone()
     }
@@ -53,14 +60,20 @@ impl History {
             spec.limits
                 .insert(name("cap"), self.random_limit(&["load", "load", "input", "input_tokens"]));
             spec.limits.insert(name("slots"), limit(Rule::Concurrency { quota: 40 }));
-            let [tenant, user] = ["tenant:{lane}", "user:{metadata.user}"];
+            let [tenant, user] = match self.is_new(0.5) {
+                true => ["tenant:{lane}", self.pick(&USER_ENTRIES)],
+                false => ["tenant:{lane=default}", "user:{metadata.user=default}"],
+            };
             spec.budgets =
                 budget_entries(self.pick(&[&[tenant, "team"][..], &[tenant], &[user], &[]]));
             spec.shadow_budgets =
                 budget_entries(self.pick(&[&[user, "tenant:a"][..], &[user], &[]]));
-            let keys = ["input", "output_tokens", "load", "one", "cache_read"];
+            let keys = ["input", "output_tokens", "load", "one", "cache_read", "searches"];
             let all = keys.map(|key| (key, self.pick(&[0, 300_000, 1_250_000])));
-            spec.prices = prices(&all[..self.pick(&[0, 2, 3, 5, 5])]);
+            spec.prices = prices(&all[..self.pick(&[0, 2, 3, 5, 6])]);
+            if self.random.random_bool(0.1) {
+                spec.prices = prices(&all[3..4]);
+            }
             if self.random.random_bool(0.2) {
                 let lane = LaneSpec { max: [(name("cap"), 20)].into(), ..LaneSpec::default() };
                 spec.lanes.insert(LaneKey::new("a").unwrap(), lane);
@@ -106,13 +119,15 @@ impl History {
     /// Returns a scalar load or a map of dimensions, with fewer than `max_units` in each part.
     fn random_load(&mut self, max_units: u64) -> Load {
         let [a, b] = [(); 2].map(|()| self.random.random_range(0..max_units));
-        match self.random.random_range(0..14) {
+        match self.random.random_range(0..16) {
             0 => Load::Scalar(a),
             1 => dimension_load(&[]),
             2 | 3 => dimension_load(&[("input", a)]),
             4 => dimension_load(&[("input_tokens", a), ("cache_read", b)]),
             5 => dimension_load(&[("output", a), ("images", b % 2)]),
             6 => dimension_load(&[("cache_write_1h", a)]),
+            7 => dimension_load(&[("flex_cache_read", a), ("priority_output", b)]),
+            8 => dimension_load(&[("input", a), ("file_searches", b % 3), ("seconds", b % 2)]),
             _ => tokens(a, b),
         }
     }
@@ -126,11 +141,38 @@ impl History {
         if acquire.resource.as_str() == "gpt" && self.random.random_bool(0.2) {
             acquire.alternatives.push(resource("model:a"));
         }
-        acquire.lane = LaneName::new(self.pick(&["a", "b", ""])).ok();
+        acquire.lane = LaneName::new(self.pick(&["a", "a", "b", "default", ""])).ok();
         acquire.wait_ms = WaitMs::new(self.pick(&[0, 100, 2_000])).unwrap();
-        let pair = self.pick(&[("user", "a|1"), ("user", "b"), ("user", ""), ("job", "b")]);
+        let pair = self.pick(&[("user", "a|1"), ("user", "b:%"), ("user", ""), ("job", "b")]);
         acquire.metadata = Metadata::new([(pair.0.into(), pair.1.into())].into()).unwrap();
-        Command::Call(Call::new(acquire, 1))
+        let keys = self.pick(&[&[][..], &["seconds", "one"]]).iter();
+        let keys = keys.map(|key| PriceKey::new(key).unwrap());
+        let has_dimensions = matches!(acquire.load, Load::Map(_));
+        let terms = BillTerms {
+            earmark: (has_dimensions && self.is_new(0.5)).then(|| tokens(0, self.pick(&[5, 200]))),
+            priced_by: self.is_new(0.05).then(|| keys.collect()),
+            paid: self.random_paid(),
+            ..BillTerms::default()
+        };
+        Command::Call(Call::new(Acquire { terms: terms.boxed(), ..acquire }, 1))
+    }
+
+    fn random_paid(&mut self) -> Option<Vec<ResourceName>> {
+        self.is_new(0.1)
+            .then(|| BUDGETS[self.pick(&[0, 3, 4])..].iter().map(|it| resource(it)).collect())
+    }
+
+    /// Returns the details of a release with this `billed`.
+    fn random_details(&mut self, billed: Option<&Load>) -> BillDetails {
+        let part =
+            billed.and_then(|billed| billed.dimensions().last()).filter(|_| self.is_new(0.4));
+        let spend = self.is_new(0.15).then(|| self.random.random_range(0..30));
+        BillDetails {
+            estimated_part: part.map(|(name, units)| dimension_load(&[(name.as_str(), units / 2)])),
+            spend,
+            estimated_spend: spend.filter(|_| self.is_new(0.3)).map(|spend| spend / 3),
+            paid: self.random_paid(),
+        }
     }
 
     /// Returns a detach, recharge, extend or release of a recent lease.
@@ -162,6 +204,7 @@ impl History {
                 }
                 let counted = (n < 9).then(|| self.random_load(max_units));
                 let counted_window_ms = (n == 8).then_some(1);
+                let details = self.random_details(billed.as_ref()).boxed();
                 Command::Release(Release {
                     lease,
                     used,
@@ -169,8 +212,8 @@ impl History {
                     billed,
                     counted,
                     counted_window_ms,
-                    details: None,
                     basis,
+                    details,
                 })
             }
         }
@@ -222,12 +265,17 @@ impl History {
 /// Runs one random history, asserts that it has no breach, and returns its decisions.
 fn run(seed: u64) -> Vec<Decision> {
     let (random, has_edits) = (StdRng::seed_from_u64(seed), seed % 2 == 1);
-    let mut history = History { group: Group::new(), random, day: 0, has_edits };
+    // A quarter of the histories begin at the previous feature level.
+    let group = Group::at_level(LEVEL_MAX - u32::from(seed.is_multiple_of(4)));
+    let mut history = History { group, random, day: 0, has_edits };
     // Define everything except the override `tenant:a`, which a later put may create.
     let puts = DEFINITIONS[..5].iter().map(|name| history.define(name)).collect();
     let mut decisions = history.group.apply(0, puts);
     let admin_share = history.pick(&[0.02, 0.05, 0.2]);
-    for _ in 0..300 {
+    for nth in 0..300 {
+        if nth == 150 && history.group.state.feature_level() < LEVEL_MAX {
+            history.group.apply(0, vec![Command::RaiseLevel(LEVEL_MAX)]);
+        }
         let commands =
             (0..history.pick(&[1, 2, 5])).map(|_| match history.random.random::<f64>() {
                 draw if draw < admin_share => history.random_admin_command(),
