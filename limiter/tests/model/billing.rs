@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use ratequeue_limiter::{EndDetails, Grant, Released, State, UsageFilter, UsageKey, UsageRow};
 
 use crate::naive::Model;
-use crate::naive::bill::Usage;
+use crate::naive::bill::{Bill, Usage};
 use crate::naive::daily::{Row, Rows};
+use crate::naive::pricing::Items;
 use crate::run::ensure;
 use crate::steps::translate::{DIMENSIONS, resource_name};
 
@@ -19,15 +20,17 @@ pub fn check_held(model: &Model, lease: usize, grant: &Grant) -> Result<(), Stri
     let actual = view.budgets.iter().flat_map(|(budget, limits)| {
         limits.iter().map(|(limit, units)| (budget.as_str(), limit.as_str(), *units))
     });
-    let is_same = (view.spend, &view.over_budget) == (bill.spend, &bill.over_budget);
+    let is_same = (view.spend, &view.over_budget) == (bill.billed_spend(), &bill.over_budget);
     ensure(is_same && actual.eq(charges), || format!("{view:?} should be {bill:?}"))
 }
 
 /// Checks the spend and the `unpriced` warning in the response to a release.
 pub fn check_released(model: &Model, lease: usize, released: &Released) -> Result<(), String> {
     let bill = model.bills.get(&lease);
-    let expected = bill.map_or((None, false), |bill| (bill.spend, bill.is_unpriced));
-    ensure((released.spend, released.unpriced.is_some()) == expected, || {
+    let expected = bill.map_or((None, false), |bill| (bill.billed_spend(), bill.is_unpriced));
+    let estimate = bill.filter(|_| model.level > 9).map_or(0, Bill::estimated_spend);
+    let is_same = (released.spend, released.unpriced.is_some()) == expected;
+    ensure(is_same && released.estimated_spend == estimate, || {
         format!("{released:?} should follow from {bill:?}")
     })
 }
@@ -88,14 +91,16 @@ fn check_table(
         let &UsageRow { ref key, leases, estimated, used, spend, .. } = row;
         let usage = Usage { used, spend, dimensions: dimensions(&row.dimensions) };
         let key = (key.resource.as_str(), key.lane.as_str(), Some(i64::from(key.day)));
-        (key, leases, estimated, usage, row.estimated_spend)
+        let billed = row.billed.iter().map(|(name, units)| (name.as_str(), *units));
+        let items = Items::new(billed, row.unpriced.iter().map(String::as_str));
+        (key, leases, estimated, usage, row.estimated_spend, items)
     });
     let expected_rows =
         expected.iter().filter(|((_, _, day), _)| day.is_some()).map(|(key, (row, _))| {
-            let Row { leases, estimated, estimated_spend, usage } = *row;
+            let Row { leases, estimated, estimated_spend, usage, ref items } = *row;
             // The estimated part of the spend is recorded from feature level 6 on.
             let is_known = usage.spend.is_some() && model.level > 5;
-            (*key, leases, estimated, usage, is_known.then_some(estimated_spend))
+            (*key, leases, estimated, usage, is_known.then_some(estimated_spend), items.clone())
         });
     ensure(actual.eq(expected_rows) && len == expected.len(), || {
         format!("{rows:?} should be {expected:?}")

@@ -1,13 +1,14 @@
 //! Compares the core's outcomes and events with the model's.
 
+use std::collections::BTreeSet;
+
 use ratequeue_limiter::{
-    Applied, Blocked, EventKind, LeaseId, LeaseState, Outcome, Refusal, Reply,
+    Applied, Blocked, BudgetFault, EventKind, LeaseId, LeaseState, Outcome, Refusal, Reply,
 };
 
 use crate::billing::check_released;
 use crate::naive::{LeaseEvent, LeaseStage, Response};
 use crate::run::{Run, ensure};
-use crate::steps::ALL_NAMES;
 use crate::steps::translate::permit_id;
 
 impl Run {
@@ -84,7 +85,8 @@ impl Run {
 
     /// Compares the lease events of each resource, in order.
     pub fn compare_events(&self, applied: &Applied) -> Result<(), String> {
-        for name in ALL_NAMES {
+        let actual_names = applied.events.iter().map(|event| event.resource.as_str());
+        for name in actual_names.chain(self.model.names()).collect::<BTreeSet<_>>() {
             let expected = self
                 .model
                 .events
@@ -140,6 +142,19 @@ fn violated(blocked: &Blocked) -> Result<Vec<String>, String> {
         .collect())
 }
 
+fn fault_response(fault: &BudgetFault) -> Result<Response, String> {
+    Ok(match fault {
+        BudgetFault::Missing { field } => Response::Missing(field.clone()),
+        BudgetFault::NoPrice(price) => {
+            Response::NeedsPrice(price.as_ref().map(ToString::to_string))
+        }
+        BudgetFault::Earmarked(limits) => {
+            Response::LimitExceeded(limits.iter().map(|name| format!("earmark:{name}")).collect())
+        }
+        _ => rejection_response(&fault.refusal())?,
+    })
+}
+
 /// Converts the core's rejection to the model's response. Fails if the model has no equivalent.
 pub fn rejection_response(refusal: &Refusal) -> Result<Response, String> {
     Ok(match refusal {
@@ -163,10 +178,9 @@ pub fn rejection_response(refusal: &Refusal) -> Result<Response, String> {
         Refusal::IsInstance { .. } => Response::IsInstance,
         Refusal::TemplateInUse => Response::TemplateInUse,
         Refusal::MemberNotFound(name) => Response::NoMember(name.to_string()),
-        Refusal::Budget(refusal) => Response::Budget(
-            refusal.budget.clone(),
-            Box::new(rejection_response(&refusal.fault.refusal())?),
-        ),
+        Refusal::Budget(refusal) => {
+            Response::Budget(refusal.budget.clone(), Box::new(fault_response(&refusal.fault)?))
+        }
         Refusal::Unpriced(_) => Response::Unpriced,
         Refusal::Uncounted(_) => Response::Uncounted,
         // The model has no name claims. `catalog.rs` tests them.

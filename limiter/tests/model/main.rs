@@ -182,6 +182,15 @@ fn billing_and_early_rejection_agree_with_the_model() {
     check_sequences(seeds(20), steps::billing_steps, check, BILLING_KINDS);
 }
 
+/// A group stays at the level of the previous release until all its nodes are upgraded.
+#[test]
+fn billing_agrees_with_the_model_at_the_previous_level() {
+    let level = ratequeue_limiter::LEVEL_SERVED_MIN;
+    let check = |steps: &[Step], seed| run(steps, level, with_twins(seed)).map(|(tally, _)| tally);
+    let steps = |seed, commands| steps::billing_steps_at(level, seed, commands);
+    check_sequences(seeds(40), steps, check, &[]);
+}
+
 #[test]
 fn billing_agrees_with_the_model_under_lanes_and_paces() {
     let check = |steps: &[Step], seed| adaptive::run(steps, with_twins(seed));

@@ -4,7 +4,7 @@
 //! the core's events. It still checks that the budgets allow each grant, and keeps all bills,
 //! budget counters and usage rows.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ratequeue_limiter::{
     self as core, Applied, Event, EventKind, LEVEL_MAX, LeaseId, LeaseState, Outcome, Phase,
@@ -16,12 +16,10 @@ use crate::compare::rejection_response;
 use crate::naive::{Model, Response};
 use crate::run::ensure;
 use crate::steps::translate::resource_name;
-use crate::steps::{
-    Acquire, Change, Command, Condition, LANES, Load, NAMES, USERS, is_budget, is_template,
-};
+use crate::steps::{Acquire, Change, Command, Condition, NAMES, is_budget, is_template};
 
 /// The cases that a long run must cover.
-pub const KINDS: [&str; 12] = [
+pub const KINDS: [&str; 16] = [
     "budget charged",
     "budget debited",
     "budget refunded",
@@ -34,6 +32,10 @@ pub const KINDS: [&str; 12] = [
     "usage counted",
     "row amended",
     "row expired",
+    "earmarked",
+    "budget skipped as paid",
+    "name escaped",
+    "spend partly estimated",
 ];
 
 /// The naive model of billing, which follows the grants of the core.
@@ -42,39 +44,18 @@ pub struct Tenants {
     /// The leases that have expired and not been released.
     expired: BTreeSet<LeaseId>,
     held: BTreeSet<LeaseId>,
+    /// The request that created each lease.
+    requests: BTreeMap<LeaseId, Acquire>,
 }
 
 fn lease_number(lease: LeaseId) -> usize {
     usize::try_from(lease.seq).unwrap()
 }
 
-/// The parts of a lease's request that its bill depends on.
-fn request_of(state: &State, lease: LeaseId) -> Acquire {
-    let view = state.lease(lease, state.now()).unwrap();
-    let units: Vec<_> = view.load.dimensions().map(|(_, units)| units).collect();
-    let lane = view.lane.as_ref().map_or("default", |lane| lane.as_str());
-    let user = view.metadata.get("user").map(String::as_str);
-    Acquire {
-        request: 0,
-        resource: "",
-        load: if let [a, b] = units[..] {
-            Load::Map { a, b }
-        } else {
-            Load::Scalar(view.load.total())
-        },
-        priority: view.priority,
-        wait_ms: 0,
-        ttl_ms: None,
-        lane: LANES.into_iter().find(|known| *known == lane).unwrap(),
-        user: USERS.into_iter().find(|known| Some(*known) == user),
-        alternatives: Vec::new(),
-    }
-}
-
 impl Tenants {
     pub fn new() -> Self {
-        let (expired, held) = Default::default();
-        Self { model: Model::at_level(LEVEL_MAX), expired, held }
+        let (expired, held, requests) = Default::default();
+        Self { model: Model::at_level(LEVEL_MAX), expired, held, requests }
     }
 
     /// Applies a log entry with one command to the model, and compares the model with the core's
@@ -94,7 +75,14 @@ impl Tenants {
         if let (Command::Acquire(acquire, _), Err(refusal)) = (step, outcome) {
             self.check_arrival(acquire, refusal, &applied.events)?;
         }
-        applied.events.iter().try_for_each(|event| self.apply_event(state, event))?;
+        for event in &applied.events {
+            if let EventKind::Queued { lease, .. } | EventKind::Granted { lease, .. } = event.kind
+                && let Command::Acquire(acquire, _) = step
+            {
+                self.requests.entry(lease).or_insert_with(|| acquire.clone());
+            }
+            self.apply_event(event)?;
+        }
         self.count_dropped();
         self.model.end(usize::MAX);
 
@@ -205,23 +193,28 @@ impl Tenants {
         refusal: &Refusal,
         events: &[Event],
     ) -> Result<(), String> {
-        let event = events.iter().find(|event| matches!(event.kind, EventKind::Refused { .. }));
-        let (Some(event), Refusal::Budget(_) | Refusal::Unpriced(_)) = (event, refusal) else {
-            return Ok(());
+        let (Refusal::Budget(_) | Refusal::Unpriced(_)) = refusal else { return Ok(()) };
+        let response = rejection_response(refusal)?;
+        // A rejection by earmarks has no event that would name the member of a pool.
+        let is_new = !self.requests.values().any(|known| known.request == acquire.request);
+        let is_direct = is_new && acquire.alternatives.is_empty();
+        let id = match events.iter().find(|event| matches!(event.kind, EventKind::Refused { .. })) {
+            Some(event) => self.resource(event),
+            None if is_direct => self.model.find_or_instantiate(acquire.resource).unwrap(),
+            None => return Ok(()),
         };
         self.model.covered_cases.push("rejected by a budget on arrival");
-        let expected = self.expected_rejection(event, acquire);
-        ensure(expected == Some(rejection_response(refusal)?), || {
-            format!("{refusal:?} should be {expected:?}")
-        })
+        self.model.covered_cases.extend(response.is_by_earmarks().then_some("earmarked"));
+        let expected = self.model.billing_rejection(id, acquire);
+        ensure(expected == Some(response), || format!("{refusal:?} should be {expected:?}"))
     }
 
     /// Applies a lease event to the model. A lease may be queued or granted only if the model finds
     /// no reason in its budgets or prices to reject it.
-    fn apply_event(&mut self, state: &State, event: &Event) -> Result<(), String> {
+    fn apply_event(&mut self, event: &Event) -> Result<(), String> {
         match &event.kind {
             &EventKind::Queued { lease, .. } | &EventKind::Granted { lease, .. } => {
-                let (id, acquire) = (self.resource(event), request_of(state, lease));
+                let (id, acquire) = (self.resource(event), self.requests[&lease].clone());
                 let expected = self.expected_rejection(event, &acquire);
                 ensure(expected.is_none(), || {
                     format!("{event:?} should be rejected: {expected:?}")
@@ -232,7 +225,7 @@ impl Tenants {
                 }
             }
             EventKind::Ended { lease, state: end, details, .. } => {
-                self.apply_end(state, event, (*lease, *end), &details.clone().unwrap_or_default())?;
+                self.apply_end(event, (*lease, *end), &details.clone().unwrap_or_default())?;
             }
             _ => {}
         }
@@ -241,7 +234,6 @@ impl Tenants {
 
     fn apply_end(
         &mut self,
-        state: &State,
         event: &Event,
         (lease, end): (LeaseId, LeaseState),
         details: &core::EndDetails,
@@ -249,7 +241,7 @@ impl Tenants {
         self.held.remove(&lease);
         if let Some(budget) = &details.budget {
             self.model.covered_cases.push("rejected by a budget after waiting");
-            let expected = self.expected_rejection(event, &request_of(state, lease));
+            let expected = self.expected_rejection(event, &self.requests[&lease].clone());
             let is_same = matches!(&expected, Some(Response::Budget(name, _)) if name == budget);
             return ensure(is_same, || format!("{event:?} should be {expected:?}"));
         }

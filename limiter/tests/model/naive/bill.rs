@@ -3,44 +3,17 @@
 //! A bill is *waived*, and costs nothing, if the provider throttled the request before any output.
 //! A *final* report is that of a release, and only it can lower the spend.
 
-use std::collections::BTreeMap;
-
 use super::daily::{Key, Row};
 use super::limit::Charged;
+use super::pricing::{
+    Items, Parts, Prices, Split, given_price, load_rate, parts_of, price, price_of, report_rate,
+    unpriced,
+};
 use super::reports::actual;
 use crate::steps::{Acquire, Cost, Load, Report, Used};
 
 /// The cap on a spend and on the sums in a usage row.
 pub const MAX: u64 = 1 << 53;
-
-/// Prices per million units, by dimension. The key `one` counts one unit per request.
-pub type Prices = BTreeMap<&'static str, u64>;
-
-/// Returns the price of one request, rounded up, or `None` if one of its parts has no price.
-///
-/// The suffix `_tokens` is ignored in names. A part without its own price falls back to its name
-/// without `_1h`, and a `cache_` part then to the price of `input`.
-fn price(prices: &Prices, parts: &[(&str, u64)]) -> Option<u64> {
-    let find = |name: &str| {
-        let short = name.trim_end_matches("_tokens");
-        prices.iter().find(|(key, _)| key.trim_end_matches("_tokens") == short).map(|(_, n)| *n)
-    };
-    let mut sum = u128::from(find("one").unwrap_or(0));
-    for (name, units) in parts.iter().filter(|(_, units)| *units > 0) {
-        let without_1h = find(name.trim_end_matches("_1h"));
-        let price =
-            find(name).or(without_1h).or(find("input").filter(|_| name.starts_with("cache_")))?;
-        sum += u128::from(price) * u128::from(*units);
-    }
-    Some(u64::try_from(sum.div_ceil(1_000_000)).unwrap())
-}
-
-pub fn price_of(prices: &Prices, load: &Load) -> Option<u64> {
-    match *load {
-        Load::Scalar(units) => price(prices, &[("load", units)]),
-        Load::Map { a, b } => price(prices, &[("a", a), ("output", b)]),
-    }
-}
 
 /// A charge to one limit of a budget.
 #[derive(Debug, Clone)]
@@ -54,6 +27,8 @@ pub struct BudgetCharge {
     pub counted: u64,
     /// The part of `counted` that was really charged or debited.
     pub paid: u64,
+    /// The units that the lease earmarks while it is held.
+    pub earmark: u64,
 }
 
 /// The usage of a lease or of a day.
@@ -85,7 +60,14 @@ pub struct Bill {
     /// The load that counts as the usage if there is no report.
     estimate: Load,
     prices: Prices,
+    /// The price of the lease, even if another one pays for it.
     pub spend: Option<u64>,
+    /// True if another lease pays for the request.
+    pub is_paid: bool,
+    /// True if `one` is the only price.
+    pub is_fee_only: bool,
+    /// The result of a release at level 10 or above.
+    pub split: Option<Split>,
     /// The lower bound of the spend: the price of the running totals that extends have reported.
     floor: u64,
     /// True if the last report could not be priced.
@@ -123,6 +105,9 @@ impl Bill {
             estimate: acquire.load.clone(),
             spend: price_of(&prices, &acquire.load).filter(|_| !prices.is_empty()),
             prices,
+            is_paid: acquire.terms.paid.is_some(),
+            is_fee_only: false,
+            split: None,
             floor: 0,
             is_unpriced: false,
             charges: Vec::new(),
@@ -164,23 +149,43 @@ impl Bill {
 
     /// Returns true if the usage rows count this lease as an estimate.
     pub fn is_estimated(&self, level: u32) -> bool {
-        if level > 5 { !self.is_measured } else { self.reported.is_none() }
+        match (level, &self.split) {
+            (..6, _) => self.reported.is_none(),
+            (_, Some(split)) => split.is_estimated,
+            (_, None) => !self.is_measured,
+        }
+    }
+
+    /// The spend that the lease is billed.
+    pub fn billed_spend(&self) -> Option<u64> {
+        self.spend.map(|spend| if self.is_paid { 0 } else { spend })
+    }
+
+    /// The part of that which is an estimate.
+    pub fn estimated_spend(&self) -> u64 {
+        let spend = self.billed_spend().unwrap_or(0);
+        let whole = if self.is_measured { 0 } else { spend };
+        self.split.as_ref().map_or(whole, |split| split.estimated_spend)
+    }
+
+    pub fn items(&self) -> Items {
+        self.split.as_ref().map(|split| split.items.clone()).unwrap_or_default()
     }
 
     /// The reported usage, or else the load.
     pub fn usage(&self) -> Usage {
         let usage = self.reported.as_ref().unwrap_or(&self.estimate);
-        Usage { used: usage.total(), dimensions: dimensions(usage), spend: self.spend }
+        Usage { used: usage.total(), dimensions: dimensions(usage), spend: self.billed_spend() }
     }
 
     /// Records a report. If it includes usage, returns that usage with any omitted dimensions
     /// filled in.
-    pub fn record(&mut self, report: &Report, is_final: bool) -> Option<Load> {
+    pub fn record(&mut self, report: &Report, is_final: bool, level: u32) -> Option<Load> {
         let used = report.used.filter(|used| *used != Used::Map([None, None]));
         self.reports.extend(used);
         let mut billed = report.billed.into_iter().flatten();
         self.has_output |= matches!(used, Some(Used::Map([_, Some(1..)])))
-            || billed.any(|(name, units)| name.starts_with("output") && *units > 0);
+            || billed.any(|(name, units)| name.contains("output") && *units > 0);
         self.is_throttled |= report.throttled.is_some() && self.is_waivable;
         self.is_throttled &= report.is_ok != Some(true);
 
@@ -196,7 +201,9 @@ impl Bill {
             self.raise_floor();
         }
         self.is_unpriced = false;
-        self.spend = self.spend.map(|before| match self.is_waived() {
+        self.is_paid |= report.paid.is_some();
+        let stated = report.spend.filter(|_| is_final && !self.is_waived());
+        self.spend = self.spend.or(stated).map(|before| match self.is_waived() {
             true => {
                 if is_final {
                     0
@@ -205,8 +212,9 @@ impl Bill {
                 }
             }
             false => {
-                let price = self.price_report(report, usage.as_ref()).unwrap_or(before);
-                price.max(if is_final { 0 } else { before }).max(self.floor).min(MAX)
+                let price = self.price_report(report, usage.as_ref(), level, before);
+                let floor = if report.spend.is_some() { 0 } else { self.floor };
+                price.max(if is_final { 0 } else { before }).max(floor).min(MAX)
             }
         });
         // The real usage is unknown if the report omits a dimension whose load exceeds all of its
@@ -220,18 +228,79 @@ impl Bill {
             Some(spend) => self.reported.is_some() && spend <= self.floor,
         };
         self.is_measured = is_final && is_known && !report.is_estimated && !report.is_unused;
+        if is_final && level > 9 {
+            self.split = Some(self.split_by(report, usage.as_ref()));
+        }
         usage
     }
 
-    /// Returns the price of `billed`, or else of the usage. Returns `None` if both are missing, or
-    /// if a part has no price.
-    fn price_report(&mut self, report: &Report, usage: Option<&Load>) -> Option<u64> {
-        let price = match report.billed {
-            Some(parts) => price(&self.prices, parts),
-            None => price_of(&self.prices, usage?),
+    /// Returns the units that a final report states and does not guess.
+    fn known(&self, report: &Report) -> Parts {
+        let sent = report.used.map(|used| match used {
+            Used::Scalar(units) => Load::Scalar(units),
+            Used::Map([a, b]) => Load::Map { a: a.unwrap_or(0), b: b.unwrap_or(0) },
+        });
+        let usage = if self.is_measured { &self.reported } else { &sent };
+        let parts = report.billed.map(<[_]>::to_vec).or(usage.as_ref().map(parts_of));
+        let mut parts =
+            parts.filter(|_| !report.is_estimated && !report.is_unused).unwrap_or_default();
+        for (name, guessed) in report.estimated_part.unwrap_or_default() {
+            parts.iter_mut().filter(|it| it.0 == *name).for_each(|it| it.1 -= guessed);
+        }
+        // A single number is an item only at a price that someone gave.
+        let has_price =
+            self.prices.contains_key("load") && !self.is_fee_only && report.spend.is_none();
+        parts.retain(|(name, _)| *name != "load" || has_price);
+        parts
+    }
+
+    /// Splits the bill by its final report.
+    fn split_by(&self, report: &Report, usage: Option<&Load>) -> Split {
+        let is_complete = self.is_measured && report.estimated_part.is_none();
+        let Some(spend) = self.spend.filter(|_| !self.is_paid) else {
+            return Split { is_estimated: !is_complete, ..Split::default() };
         };
-        self.is_unpriced = price.is_none();
-        price
+        let (mut known, is_real) = (self.known(report), !report.is_estimated && !report.is_unused);
+        if report.spend.is_some() {
+            // A stated spend replaces the prices, and with them the fee.
+            let has_guess = !is_real || report.estimated_part.is_some();
+            let stated = report.estimated_spend.unwrap_or(u64::from(has_guess) * spend);
+            let (estimated_spend, items) = (stated.min(spend), Items::new(known, []));
+            return Split { is_estimated: has_guess || stated > 0, estimated_spend, items };
+        }
+
+        let was_served = self.is_measured || (is_real && report.is_ok != Some(false));
+        known.extend((was_served && self.prices.get("one") > Some(&0)).then_some(("one", 1)));
+        let usage = usage.or(self.reported.as_ref().filter(|_| self.is_measured));
+        let parts = report.billed.map(<[_]>::to_vec).or(usage.map(parts_of)).unwrap_or_default();
+        let unpriced = unpriced(&self.prices, &parts);
+        let is_reported = is_complete || (was_served && self.is_fee_only);
+        let estimated_spend = match is_reported && unpriced.is_empty() {
+            true => 0,
+            false => spend.saturating_sub(given_price(&self.prices, &known)),
+        };
+        let is_estimated = !is_reported || estimated_spend > 0;
+        Split { is_estimated, estimated_spend, items: Items::new(known, unpriced) }
+    }
+
+    /// Returns the stated spend, or the price of `billed`, or else that of the usage. If a part has
+    /// no price, the spend stays as `before`, unless from level 10 on the other parts cost more.
+    fn price_report(
+        &mut self,
+        report: &Report,
+        usage: Option<&Load>,
+        level: u32,
+        before: u64,
+    ) -> u64 {
+        let parts = report.billed.map(<[_]>::to_vec).or(usage.map(parts_of));
+        let (None, Some(parts)) = (report.spend, parts) else {
+            return report.spend.unwrap_or(before);
+        };
+        let whole = price(&self.prices, &parts, if level > 9 { report_rate } else { load_rate });
+        self.is_unpriced = whole.is_none();
+        let rest =
+            price(&self.prices, &parts, |prices, name| report_rate(prices, name).or(Some(0)));
+        whole.unwrap_or(before.max(rest.filter(|_| level > 9).unwrap_or(0)))
     }
 
     /// Raises `floor` to the highest price of the totals that have been reported so far.
@@ -241,7 +310,7 @@ impl Bill {
             Used::Scalar(units) => Some(Load::Scalar(*units)),
             Used::Map(_) => None,
         });
-        let totals = scalars.chain([Load::Map { a, b }]);
+        let totals = scalars.chain([Load::Scalar(0), Load::Map { a, b }]);
         self.floor =
             totals.filter_map(|total| price_of(&self.prices, &total)).fold(self.floor, u64::max);
     }

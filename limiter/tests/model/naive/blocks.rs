@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::limit::{Charged, capacity, cost_of};
 use super::pools::is_permanent;
 use super::{LeaseStage, Model, Response};
-use crate::steps::{Acquire, COSTS, Cost, Kind, Load, Open, Sync};
+use crate::steps::{Acquire, COSTS, Cost, Kind, Load, Open, Sync, Terms};
 
 const SECOND_US: u64 = 1_000_000;
 /// The latest time after which a block is written off: 2 s of validity plus 5 s of grace.
@@ -310,8 +310,10 @@ impl Model {
             wait_ms,
             ttl_ms,
             lane,
+            names_lane: false,
             user: None,
             alternatives,
+            terms: Terms::default(),
         };
         let lease = self.hold_permit(id, (number, target.salt), &acquire, 0, Permit::Adopted);
         (self.leases[lease].is_unkeyed, self.leases[lease].progress.is_delivered) = (true, true);

@@ -3,38 +3,51 @@
 
 use std::collections::BTreeMap;
 
-use super::bill::{Bill, BudgetCharge, MAX, price_of};
+use super::bill::{Bill, BudgetCharge, MAX};
+use super::earmarks::earmark;
 use super::limit::{Charged, capacity, cost, max_cost};
+use super::names::{expand, without_fallbacks};
+use super::pricing::{Prices, price_of};
 use super::{LeaseStage, Model, Response};
-use crate::steps::{ALL_NAMES, Acquire, Cost, Kind, Limit, Load, Report, TrueUp};
+use crate::steps::{Acquire, Cost, Kind, Limit, Load, Report, TrueUp};
 
-/// Expands the placeholders of a budget entry for a request. Returns the entry unchanged if the
-/// result is not a valid budget name.
-fn expand(entry: &'static str, acquire: &Acquire) -> &'static str {
-    let user = acquire.user.unwrap_or("default").replace('|', "%7C");
-    let name = entry.replace("{lane}", acquire.lane).replace("{metadata.user}", &user);
-    ALL_NAMES.into_iter().find(|known| *known == name).unwrap_or(entry)
+/// A budget of a request.
+struct Budget {
+    /// Its name, or its entry if that gives no name.
+    name: &'static str,
+    /// The reason why its entry gives no name.
+    fault: Option<Response>,
+    /// False for a shadow budget.
+    is_enforced: bool,
 }
 
 impl Model {
-    /// Returns the distinct budgets of a request as (name, is enforced). A shadow budget is not
-    /// enforced.
-    fn budgets_of(&mut self, id: usize, acquire: &Acquire) -> Vec<(&'static str, bool)> {
-        let (billing, mut budgets) = (&self.resources[id].spec.billing, Vec::new());
+    /// Returns the distinct budgets of a request, without those that another lease has charged.
+    fn budgets_of(&mut self, id: usize, acquire: &Acquire) -> Vec<Budget> {
+        let (billing, mut budgets) = (&self.resources[id].spec.billing, Vec::<Budget>::new());
         for (nth, entry) in billing.budgets.iter().chain(&billing.shadow_budgets).enumerate() {
-            let name = expand(entry, acquire);
-            if budgets.iter().any(|(known, _)| *known == name) {
+            let expanded = expand(entry, acquire);
+            let name = expanded.clone().unwrap_or_else(|_| without_fallbacks(entry));
+            if acquire.terms.paid.is_some_and(|paid| paid.contains(&name)) {
+                self.covered_cases.push("budget skipped as paid");
+            } else if budgets.iter().any(|known| known.name == name) {
                 self.covered_cases.push("budget named twice");
             } else {
-                budgets.push((name, nth < billing.budgets.len()));
+                let is_enforced = nth < billing.budgets.len();
+                budgets.push(Budget { name, fault: expanded.err(), is_enforced });
             }
         }
         budgets
     }
 
+    /// Returns true if a resource has no price above 0.
+    pub(super) fn is_free(&self, id: usize) -> bool {
+        self.resources[id].spec.billing.prices.values().all(|price| *price == 0)
+    }
+
     /// Returns the prices of a resource. From level 7 on, if the only price is the one per request,
     /// the load has a price of 0.
-    pub fn prices(&self, id: usize) -> super::bill::Prices {
+    pub fn prices(&self, id: usize) -> Prices {
         let mut prices = self.resources[id].spec.billing.prices.clone();
         if self.level > 6 && prices.keys().eq(&["one"]) {
             prices.insert("load", 0);
@@ -52,23 +65,47 @@ impl Model {
             _ => {}
         }
         // Even a shadow budget is instantiated on arrival.
-        self.budgets_of(id, acquire).into_iter().find_map(|(name, is_enforced)| {
-            let budget = self.eligible_budget(id, name);
-            let checked = budget.and_then(|budget| self.check_budget(id, budget, &acquire.load));
-            Some(Response::Budget(
-                name.to_owned(),
-                Box::new(checked.err().filter(|_| is_enforced)?),
-            ))
+        let mut enforced = Vec::new();
+        for budget in self.budgets_of(id, acquire) {
+            let checked = self.eligible_budget(id, &budget).and_then(|found| {
+                if budget.is_enforced {
+                    self.check_price(id, found, acquire)?;
+                }
+                self.check_budget(id, found, &acquire.load)?;
+                Ok(found)
+            });
+            match checked {
+                _ if !budget.is_enforced => {}
+                Ok(found) => enforced.push(found),
+                Err(fault) => return Some(Response::Budget(budget.name.into(), Box::new(fault))),
+            }
+        }
+        acquire.terms.earmark?;
+        enforced.into_iter().find_map(|budget| {
+            let fault = self.earmark_rejection(id, budget)?;
+            Some(Response::Budget(self.resources[budget].name.into(), Box::new(fault)))
         })
     }
 
-    /// Finds or instantiates a budget of the resource `id`. Fails if the name has an unexpanded
-    /// placeholder, or if the named resource is missing or cannot serve as a budget.
-    fn eligible_budget(&mut self, id: usize, name: &'static str) -> Result<usize, Response> {
-        if name.contains('{') {
-            return Err(Response::Malformed);
+    /// Checks that one of the prices in `priced_by` covers the work, if the budget limits spend.
+    fn check_price(&mut self, id: usize, budget: usize, acquire: &Acquire) -> Result<(), Response> {
+        let is_money = self.resources[budget].spec.limits.values().any(|it| it.cost == Cost::Spend);
+        let Some(names) = acquire.terms.priced_by.filter(|_| is_money) else { return Ok(()) };
+        let mut keys = self.resources[id].spec.billing.prices.keys();
+        if !keys.any(|key| names.contains(&key.trim_end_matches("_tokens"))) {
+            return Err(Response::NeedsPrice(names.first().map(ToString::to_string)));
         }
-        let budget = self.find_or_instantiate(name).ok_or(Response::NoResource)?;
+        self.covered_cases.push("work with a price");
+        Ok(())
+    }
+
+    /// Finds or instantiates a budget of the resource `id`. Fails if it has no name, or if the named
+    /// resource is missing or cannot serve as a budget.
+    fn eligible_budget(&mut self, id: usize, budget: &Budget) -> Result<usize, Response> {
+        if let Some(fault) = &budget.fault {
+            return Err(fault.clone());
+        }
+        let budget = self.find_or_instantiate(budget.name).ok_or(Response::NoResource)?;
         let has_prices = !self.resources[id].spec.billing.prices.is_empty();
         let is_allowed = |limit: &Limit| {
             limit.kind != Kind::Concurrency && (has_prices || limit.cost != Cost::Spend)
@@ -92,7 +129,6 @@ impl Model {
 
     /// Checks that a budget can take a load of the resource `id` now.
     fn check_budget(&self, id: usize, budget: usize, load: &Load) -> Result<(), Response> {
-        let is_free = self.resources[id].spec.billing.prices.values().all(|price| *price == 0);
         let mut exhausted = Vec::new();
         for (name, limit) in &self.resources[budget].spec.limits {
             let cost = self.budget_cost(id, limit, load);
@@ -103,7 +139,7 @@ impl Model {
                 _ if cost > max_cost(limit) => {
                     return Err(Response::LoadExceeds((*name).to_owned()));
                 }
-                (Cost::Spend, _) if is_free => {}
+                (Cost::Spend, _) if self.is_free(id) => {}
                 _ if self.fits(budget, name, cost.max(1)) => {}
                 _ => exhausted.push((*name).to_owned()),
             }
@@ -124,12 +160,17 @@ impl Model {
     pub fn charge_budgets(&mut self, lease: usize, id: usize, acquire: &Acquire) {
         let billing = &self.resources[id].spec.billing;
         let mut bill = Bill::new(id, acquire, self.prices(id));
-        bill.is_waivable = billing.is_billed();
-        for (name, _) in self.budgets_of(id, acquire) {
-            let Ok(budget) = self.eligible_budget(id, name) else {
+        bill.is_waivable = billing.is_billed() || bill.is_paid;
+        bill.is_fee_only = billing.prices.keys().eq(&["one"]);
+        for named in self.budgets_of(id, acquire) {
+            let Budget { name, is_enforced, .. } = named;
+            let Ok(budget) = self.eligible_budget(id, &named) else {
+                let is_missing = matches!(named.fault, Some(Response::Missing(_)));
+                self.covered_cases.extend(is_missing.then_some("shadow budget without a tenant"));
                 bill.over_budget.push(name.to_owned());
                 continue;
             };
+            self.covered_cases.extend(name.contains("%253A").then_some("name escaped"));
             let is_over = self.check_budget(id, budget, &acquire.load).is_err();
             bill.over_budget.extend(is_over.then(|| name.to_owned()));
             self.covered_cases.push(if is_over {
@@ -139,6 +180,9 @@ impl Model {
             });
             for (limit, spec) in self.resources[budget].spec.limits.clone() {
                 let counted = self.budget_cost(id, &spec, &acquire.load);
+                // A limit without true-ups never counts more than the load.
+                let can_grow = is_enforced && spec.true_up != TrueUp::None;
+                let earmark = u64::from(can_grow) * earmark(acquire, spec.cost, &self.prices(id));
                 let tracked = self.resources[budget].limits.get_mut(limit).unwrap();
                 let charged = match is_over {
                     true => tracked.overdraw(lease, counted, self.now),
@@ -152,6 +196,7 @@ impl Model {
                     paid: charged.units,
                     charged,
                     counted,
+                    earmark,
                 });
             }
         }
@@ -191,12 +236,22 @@ impl Model {
         let bill = self.bills.get_mut(&lease).unwrap();
         let is_counted = self.resources[bill.resource].spec.billing.usage_days > 0;
         bill.is_waivable |= is_counted && report.throttled.is_some() && !bill.has_ended;
-        let usage = bill.record(report, is_final);
+        self.covered_cases.extend(report.spend.map(|_| match bill.spend {
+            Some(_) => "spend stated",
+            None => "spend stated without prices",
+        }));
+        let usage = bill.record(report, is_final, self.level);
         if bill.is_waived() {
             return false;
         }
         self.covered_cases.extend(bill.is_unpriced.then_some("report without a price"));
         self.covered_cases.extend(bill.spend.and(report.billed).map(|_| "billed"));
+        self.covered_cases.extend(bill.spend.and(report.estimated_part).map(|_| "part guessed"));
+        let names = report.paid.unwrap_or_default();
+        let is_paid =
+            |charge: &mut BudgetCharge| names.contains(&self.resources[charge.budget].name);
+        let paid: Vec<_> = bill.charges.extract_if(.., is_paid).collect();
+        self.refund(&paid, "budget refunded as paid");
         self.correct_budgets(lease, usage.as_ref(), is_final);
         true
     }
@@ -207,6 +262,7 @@ impl Model {
     }
 
     pub fn release_bill(&mut self, lease: usize, report: &Report) {
+        self.end_earmarks(lease, "earmark released");
         if self.report_bill(lease, report, true) {
             self.count_lease(lease);
         } else {
@@ -215,6 +271,7 @@ impl Model {
     }
 
     pub fn expire_bill(&mut self, lease: usize) {
+        self.end_earmarks(lease, "earmark expired");
         let bill = self.bills.get_mut(&lease).unwrap();
         bill.expire();
         let is_counted = self.resources[bill.resource].spec.billing.usage_days > 0;
@@ -240,6 +297,7 @@ impl Model {
     }
 
     pub fn lapse_bill(&mut self, lease: usize) {
+        self.end_earmarks(lease, "earmark lapsed");
         let bill = self.bills.get_mut(&lease).unwrap();
         bill.spend = bill.spend.and(Some(0));
         self.refund_budgets(lease, "budget refunded by a lapse");
@@ -247,7 +305,11 @@ impl Model {
 
     /// Refunds a lease's charges to its budgets. `case` is the label for the coverage tally.
     fn refund_budgets(&mut self, lease: usize, case: &'static str) {
-        for BudgetCharge { budget, charged, .. } in &self.bills[&lease].charges {
+        self.refund(&self.bills[&lease].charges.clone(), case);
+    }
+
+    fn refund(&mut self, charges: &[BudgetCharge], case: &'static str) {
+        for BudgetCharge { budget, charged, .. } in charges {
             let limit =
                 self.resources[*budget].limits.values_mut().find(|it| it.uid == charged.uid);
             if limit.is_some_and(|limit| limit.refund(charged, charged.units, self.now) > 0) {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::Model;
 use super::bill::{MAX, Usage};
+use super::pricing::Items;
 use crate::steps::{Acquire, Billing, DAYS};
 
 const DAY_US: u64 = 86_400_000_000;
@@ -17,21 +18,27 @@ pub type Rows = BTreeMap<Key, (Row, u64)>;
 pub type Key = (&'static str, &'static str, Option<i64>);
 
 /// The sums of one resource's lane for a day or a month.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Row {
     pub leases: u64,
     /// The count of the leases whose usage is an estimate.
     pub estimated: u64,
     pub estimated_spend: u64,
     pub usage: Usage,
+    pub items: Items,
 }
 
 impl Row {
-    fn add(&mut self, more: Self) {
+    fn add(&mut self, more: &Self) {
         self.leases += more.leases;
         self.estimated += more.estimated;
         self.estimated_spend = (self.estimated_spend + more.estimated_spend).min(MAX);
         self.usage = self.usage.zip(more.usage, |sum, more| (sum + more).min(MAX));
+        for (name, units) in &more.items.billed {
+            let sum = self.items.billed.entry(name.clone()).or_default();
+            *sum = (*sum + units).min(MAX);
+        }
+        self.items.unpriced.extend(more.items.unpriced.iter().cloned());
     }
 }
 
@@ -56,14 +63,20 @@ impl Model {
         let bill = self.bills.get_mut(&lease).unwrap();
         bill.has_ended = true;
         let row = self.row_of(lease);
-        self.count(lease, row, if row.estimated > 0 { "load counted" } else { "usage counted" });
+        self.count(lease, &row, if row.estimated > 0 { "load counted" } else { "usage counted" });
     }
 
     /// Returns a lease's contribution to the usage rows.
     fn row_of(&self, lease: usize) -> Row {
         let bill = &self.bills[&lease];
         let (estimated, usage) = (u64::from(bill.is_estimated(self.level)), bill.usage());
-        Row { leases: 1, estimated, estimated_spend: estimated * usage.spend.unwrap_or(0), usage }
+        Row {
+            leases: 1,
+            estimated,
+            estimated_spend: bill.estimated_spend(),
+            usage,
+            items: bill.items(),
+        }
     }
 
     /// Replaces an expired lease's contribution to its usage rows after a late release. If
@@ -72,10 +85,22 @@ impl Model {
         let new = if is_free { Row::default() } else { self.row_of(lease) };
         let bill = self.bills.get_mut(&lease).unwrap();
         bill.has_ended = !is_free;
-        let Some(((resource, lane, day), old, is_daily, is_monthly)) = bill.posted else { return };
+        let Some(((resource, lane, day), old, is_daily, is_monthly)) = bill.posted.clone() else {
+            return;
+        };
         let today = self.periods.get(&DAYS).map(|today| today.number / 86_400);
         // A row that had no date when the lease was counted may have been dated since then.
         let days = [day, day.or(self.first_date).or(today)];
+        // The first spend of a daily row adds all of the row to its month.
+        let mut keys = days.map(|day| (resource, lane, day)).into_iter();
+        if let Some((key, (row, _))) =
+            keys.find_map(|key| Some((key, self.rows.get(&key)?.clone())))
+            && is_daily
+            && row.usage.spend.is_none()
+            && new.usage.spend.is_some()
+        {
+            self.add_to_month(key, &row);
+        }
         // Replaces `old` with `new` in the first of these days that has a row. Returns the row's
         // spend.
         let amend = |rows: &mut Rows, days: [Option<i64>; 2]| {
@@ -88,7 +113,7 @@ impl Model {
             row.estimated = row.estimated.saturating_sub(old.estimated);
             row.estimated_spend = row.estimated_spend.saturating_sub(old.estimated_spend);
             row.usage = row.usage.zip(old.usage, u64::saturating_sub);
-            row.add(new);
+            row.add(&new);
             let spend = row.usage.spend;
             if row.leases == 0 && row.usage.used == 0 && spend.unwrap_or(0) == 0 {
                 rows.remove(&key);
@@ -106,7 +131,7 @@ impl Model {
     pub(super) fn count_excess(&mut self, lease: usize, before: Usage) {
         let usage = self.bills[&lease].usage().zip(before, u64::saturating_sub);
         if usage.used > 0 || usage.dimensions != [0, 0] || usage.spend > Some(0) {
-            self.count(lease, Row { usage, ..Row::default() }, "excess counted");
+            self.count(lease, &Row { usage, ..Row::default() }, "excess counted");
         }
     }
 
@@ -125,7 +150,7 @@ impl Model {
 
     /// Adds `more` to the current daily and monthly rows of a lease's lane. `case` is the label for
     /// the coverage tally.
-    fn count(&mut self, lease: usize, more: Row, case: &'static str) {
+    fn count(&mut self, lease: usize, more: &Row, case: &'static str) {
         let (bill, today) = (&self.bills[&lease], self.periods.get(&DAYS));
         let resource = &self.resources[bill.resource];
         let billing = &resource.spec.billing;
@@ -135,16 +160,20 @@ impl Model {
         let key = (resource.name, bill.lane, today.map(|today| today.number / 86_400));
         let is_daily = billing.usage_days > 0;
         let for_month = match billing.usage_days {
-            0 => more.usage.spend.and(Some(more)),
+            0 => more.usage.spend.and(Some(more.clone())),
             days => self.add_to_day(key, more, self.expiry(days)).map(|mut unpriced| {
                 unpriced.add(more);
                 unpriced
             }),
         };
-        for_month.into_iter().for_each(|more| self.add_to_month(key, more));
+        for_month.iter().for_each(|more| self.add_to_month(key, more));
         self.bills.get_mut(&lease).unwrap().posted =
-            Some((key, more, is_daily, for_month.is_some()));
+            Some((key, more.clone(), is_daily, for_month.is_some()));
         self.covered_cases.push(case);
+        let is_split = more.estimated_spend > 0 && Some(more.estimated_spend) < more.usage.spend;
+        self.covered_cases.extend(is_split.then_some("spend partly estimated"));
+        self.covered_cases.extend(more.items.billed.contains_key("one").then_some("fee itemized"));
+        self.covered_cases.extend(more.items.unpriced.first().map(|_| "missing price listed"));
     }
 
     /// Returns true if a resource keeps usage rows. From level 6 on, prices suffice for monthly
@@ -163,15 +192,15 @@ impl Model {
     /// Adds to a daily row. From level 6 on, a row with spend also counts in its monthly row. For
     /// such a row, returns the earlier sums that were left out of the month because they had no
     /// spend.
-    fn add_to_day(&mut self, key: Key, more: Row, until: u64) -> Option<Row> {
+    fn add_to_day(&mut self, key: Key, more: &Row, until: u64) -> Option<Row> {
         let (row, expiry) = self.rows.entry(key).or_default();
-        let unpriced = if row.usage.spend.is_none() { *row } else { Row::default() };
+        let unpriced = if row.usage.spend.is_none() { row.clone() } else { Row::default() };
         row.add(more);
         *expiry = if self.level > 5 { until.max(*expiry) } else { until };
         (self.level > 5 && row.usage.spend.is_some()).then_some(unpriced)
     }
 
-    fn add_to_month(&mut self, (resource, lane, day): Key, more: Row) {
+    fn add_to_month(&mut self, (resource, lane, day): Key, more: &Row) {
         // A row outlasts its month by 397 days, the longest 13 months. Without a date, assume that
         // 30 days of the month remain.
         let until = self.expiry(397 + day.map_or(30, |day| month(day).1.abs_diff(day)));
@@ -202,17 +231,17 @@ impl Model {
         };
         for ((resource, lane, _), (more, until)) in undated(&mut self.rows) {
             let key = (resource, lane, today);
-            let unpriced = self.add_to_day(key, more, until);
+            let unpriced = self.add_to_day(key, &more, until);
             let unpriced = unpriced.map(|row| if more.usage.spend.is_none() { more } else { row });
             if let Some(unpriced) = unpriced.filter(|row| *row != Row::default()) {
-                self.add_to_month(key, unpriced);
+                self.add_to_month(key, &unpriced);
             }
             self.covered_cases.push("row dated");
         }
         for ((resource, lane, _), (more, until)) in undated(&mut self.months) {
             let key = (resource, lane, today.map(|day| month(day).0));
             let (row, expiry) = self.months.entry(key).or_default();
-            row.add(more);
+            row.add(&more);
             *expiry = until.max(*expiry);
         }
         let before = self.rows.len();

@@ -9,7 +9,9 @@ impl Model {
     /// Handles an acquire. A retry attaches to the lease that its request already has.
     pub(super) fn acquire(&mut self, acquire: &Acquire, call: u64) -> Response {
         if let Some(lease) = self.lease_of_request(acquire.request) {
-            if self.leases[lease].acquire != *acquire {
+            // A retry may have other terms, and those of the first attempt stay.
+            let first = &self.leases[lease].acquire;
+            if *first != (Acquire { terms: first.terms, ..acquire.clone() }) {
                 return Response::Conflict;
             }
             self.attach(lease, call);

@@ -15,11 +15,14 @@ mod budgets;
 mod calendars;
 mod changes;
 pub mod daily;
+mod earmarks;
 mod hopeless;
 mod lanes;
 mod leases;
 pub mod limit;
+mod names;
 mod pools;
+pub mod pricing;
 mod reports;
 mod shares;
 mod templates;
@@ -107,13 +110,25 @@ pub enum Response {
     NoMember(String),
     /// The budget that rejected the request, and its rejection.
     Budget(String, Box<Response>),
+    /// The field that the name of a budget needs.
+    Missing(String),
     Unpriced,
+    /// No price covers the work. Names the price to add, if any would.
+    NeedsPrice(Option<String>),
     Uncounted,
     /// The rejections by a pool's resources. The core may report any one of them, because its
     /// choice depends on estimates.
     OneOf(Vec<Response>),
     /// The leases that were created for settled or adopted permits.
     Permits(Vec<usize>),
+}
+
+impl Response {
+    /// Returns true for a rejection by the earmarks on a budget.
+    pub fn is_by_earmarks(&self) -> bool {
+        let Self::Budget(_, fault) = self else { return false };
+        matches!(&**fault, Self::LimitExceeded(by) if by[0].starts_with("earmark:"))
+    }
 }
 
 /// An event of a lease.

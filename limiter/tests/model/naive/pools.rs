@@ -60,6 +60,11 @@ impl Model {
                 }
                 // This member can queue the request, but a later one may still be free.
                 Ok(false) => queues.push(*id),
+                // No other member may serve a request whose tenant is unknown.
+                Err(Response::Budget(name, fault)) if matches!(*fault, Response::Missing(_)) => {
+                    self.covered_cases.push("pool without a tenant");
+                    return Response::Budget(name, fault);
+                }
                 Err(rejection) => {
                     // A member that rejects the request early (`fail_fast`) still contributes its
                     // `max_wait_ms` to the pool's maximum wait.

@@ -1,8 +1,10 @@
 //! Templates. The model applies a template change to all instances at once. When the core evicts an
 //! instance, the model only marks it as evicted, and keeps its usage.
 
+use std::collections::BTreeSet;
+
 use super::{LeaseStage, Model};
-use crate::steps::{ALL_NAMES, TEMPLATES};
+use crate::steps::TEMPLATES;
 
 impl Model {
     /// Returns the template with the longest prefix that matches a name.
@@ -19,9 +21,14 @@ impl Model {
         outer.filter_map(|(name, _)| self.find(name)).next()
     }
 
+    /// The names of all resources that have ever existed.
+    pub fn names(&self) -> BTreeSet<&'static str> {
+        self.resources.iter().map(|resource| resource.name).collect()
+    }
+
     /// The instances of a template, in name order.
     pub(super) fn instances(&self, template: usize) -> Vec<usize> {
-        let ids = ALL_NAMES.iter().filter_map(|name| self.find(name));
+        let ids = self.names().into_iter().filter_map(|name| self.find(name));
         ids.filter(|id| self.resources[*id].template == Some(template)).collect()
     }
 
@@ -62,7 +69,7 @@ impl Model {
 
     /// Applies a template to all instances that it now matches best.
     pub(super) fn apply_template(&mut self, template: usize) {
-        for name in ALL_NAMES {
+        for name in self.names() {
             let Some(id) = self.find(name) else { continue };
             let Some(before) = self.resources[id].template else { continue };
             if self.template_for(name) == Some(template) {

@@ -205,6 +205,8 @@ impl Model {
                     1 => "rejected by a budget after waiting",
                     _ => "queue left for a budget",
                 });
+                let is_earmarked = reason.is_by_earmarks();
+                self.covered_cases.extend(is_earmarked.then_some("earmarked after waiting"));
                 self.reject(lease, id, reason);
             } else {
                 self.leave_pool(lease, id);

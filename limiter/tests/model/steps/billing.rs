@@ -12,9 +12,10 @@ use super::{
     Limit, Load, Report, Spec, Step, USERS, Used, is_budget,
 };
 
-/// The entries for a resource's list of budgets. A repeated entry is picked more often.
+/// The entries for a resource's list of budgets. A repeated entry is picked more often. These are
+/// the forms that all levels can store.
 const BUDGET_ENTRIES: [&str; 5] =
-    ["team", "t:{metadata.user}", "t:{metadata.user}", "t:{lane}", "t:a"];
+    ["team", "t:{metadata.user=default}", "t:{metadata.user=default}", "t:{lane=default}", "t:a"];
 const PRICE_KEYS: [&str; 6] = ["one", "load", "a", "output", "input_tokens", "cache_read"];
 const PRICES: [u64; 6] = [0, 1, 400_000, 1_000_000, 1_000_000, 2_500_000];
 /// The values for the `billed` field of a release, each a list of (price key, units).
@@ -30,16 +31,25 @@ const BILLS: [&[(&str, u64)]; 6] = [
 /// Generates steps with billing and early rejection, but without lanes, so that the naive model can
 /// predict them.
 pub fn billing_steps(seed: u64, commands: usize) -> Vec<Step> {
-    let features = Features::of(LEVEL_MAX, seed);
-    let features = Features { billing: true, fail_fast: true, lanes: false, ..features };
-    steps_with(features, LEVEL_MAX, seed, commands)
+    billing_steps_at(LEVEL_MAX, seed, commands)
+}
+
+pub fn billing_steps_at(level: u32, seed: u64, commands: usize) -> Vec<Step> {
+    let features = Features { fail_fast: true, lanes: false, ..billing_features(level, seed) };
+    steps_with(features, level, seed, commands)
+}
+
+/// Turns billing on. A quarter of the seeds use only what the levels before 10 have.
+fn billing_features(level: u32, seed: u64) -> Features {
+    let terms = level >= ratequeue_limiter::LEVEL_EDITS && seed % 4 != 1;
+    Features { billing: true, terms, ..Features::of(level, seed) }
 }
 
 /// Generates steps with billing and lanes, and for some seeds with adaptive resources. No step
 /// acquires a budget directly.
 pub fn tenant_steps(seed: u64, commands: usize) -> Vec<Step> {
-    let (features, adaptive) = (Features::of(LEVEL_MAX, seed), seed.is_multiple_of(4));
-    let features = Features { billing: true, lanes: true, adaptive, fast: false, ..features };
+    let (features, adaptive) = (billing_features(LEVEL_MAX, seed), seed.is_multiple_of(4));
+    let features = Features { lanes: true, adaptive, fast: false, ..features };
     steps_with(features, LEVEL_MAX, seed, commands)
 }
 
@@ -82,6 +92,7 @@ impl Dice {
         for _ in 0..self.pick(counts) {
             let entry =
                 if self.one_in(20) { self.pick(unusual) } else { self.pick(&BUDGET_ENTRIES) };
+            let entry = self.entry_or(entry);
             entries.extend((!entries.contains(&entry)).then_some(entry));
         }
         entries
@@ -95,6 +106,7 @@ impl Dice {
                 prices.insert(key, if is_free { 0 } else { self.pick(&PRICES) });
             }
         }
+        self.vary_prices(&mut prices);
         prices
     }
 
@@ -132,13 +144,13 @@ impl Dice {
         if self.features.billing {
             let is_unusual = self.one_in(10);
             let user = self.pick(if is_unusual { &USERS } else { &USERS[..2] });
-            acquire.user = (!self.one_in(4)).then_some(user);
+            acquire.user = (!self.one_in(4)).then(|| self.user_or(user));
             if self.one_in(2) {
                 let [a, b] = [(); 2].map(|()| self.rng.random_range(0..3));
                 acquire.load = Load::Map { a, b };
             }
         }
-        acquire
+        self.with_terms(acquire)
     }
 
     /// Chooses half of the time advances of a sequence with billing. Most are zero, so that leases
@@ -198,7 +210,7 @@ impl Dice {
                         _ => {}
                     }
                 }
-                Command::Release { request, report }
+                Command::Release { request, report: self.with_statement(report) }
             }
         })
     }

@@ -5,7 +5,7 @@ use rand::RngExt;
 use ratequeue_limiter::caps;
 
 use super::dice::Dice;
-use super::{Acquire, Change, Command, Condition, Cost, Kind, Open, Spec, Sync};
+use super::{Acquire, Change, Command, Condition, Cost, Kind, Open, Spec, Sync, Terms};
 
 impl Dice {
     /// Generates a third of the commands of a sequence with fast grants: a block holder's report,
@@ -42,16 +42,19 @@ impl Dice {
 
     /// Generates the acquire that a permit was granted for. Some reuse an earlier idempotency key.
     fn granted_acquire(&mut self, resource: &'static str) -> Acquire {
+        let request = if self.one_in(8) { self.earlier_request() } else { self.request() };
         let acquire = Acquire {
-            request: if self.one_in(8) { self.earlier_request() } else { self.request() },
+            request,
             resource,
             load: self.load(3),
             priority: self.pick(&[5, 5, 5, 4, 6]),
             wait_ms: 0,
             ttl_ms: Some(self.rng.random_range(1..20_000)),
             lane: self.lane(),
+            names_lane: self.names_lane(request),
             user: None,
             alternatives: Vec::new(),
+            terms: Terms::default(),
         };
         self.acquires.push(acquire.clone());
         acquire

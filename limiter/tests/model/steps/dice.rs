@@ -9,7 +9,7 @@ use ratequeue_limiter::{LEVEL_MAX, LEVEL_PACE};
 use super::sharing::Features;
 use super::{
     Acquire, Advance, Billing, Change, Command, Condition, Cost, Kind, Limit, Load, Report, Spec,
-    Step, TrueUp, Used,
+    Step, Terms, TrueUp, Used,
 };
 
 const RESOURCES: [&str; 2] = ["x", "y"];
@@ -276,19 +276,22 @@ impl Dice {
                 acquire.priority = 9;
             }
             let call = self.call();
-            return Command::Acquire(acquire, call);
+            return Command::Acquire(self.with_terms(acquire), call);
         }
 
+        let request = self.request();
         let acquire = Acquire {
-            request: self.request(),
+            request,
             resource,
             load: self.load(4),
             priority: self.pick(&[5, 5, 5, 5, 4, 6, 0]),
             wait_ms: if self.one_in(4) { 0 } else { self.rng.random_range(1..20_000) },
             ttl_ms: if self.one_in(3) { None } else { Some(self.rng.random_range(1..60_000)) },
             lane: self.lane(),
+            names_lane: self.names_lane(request),
             user: None,
             alternatives: self.alternatives(resource),
+            terms: Terms::default(),
         };
         let acquire = self.with_user(acquire);
 

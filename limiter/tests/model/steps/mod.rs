@@ -8,19 +8,17 @@ mod billing;
 mod blocks;
 mod dice;
 mod sharing;
+mod terms;
 pub mod translate;
 
 use std::collections::BTreeMap;
 
 pub use adaptive::{adaptive_steps, lane_steps, pinned_steps, upgrade_steps};
-pub use billing::{billing_steps, fail_fast_steps, tenant_steps};
+pub use billing::{billing_steps, billing_steps_at, fail_fast_steps, tenant_steps};
 pub use dice::{level, steps, steps_at};
 
 /// The resource names that steps use. `u:a` and `u:b` match templates.
 pub const NAMES: [&str; 4] = ["x", "y", "u:a", "u:b"];
-/// [`NAMES`], followed by the names of the budgets.
-pub const ALL_NAMES: [&str; 9] =
-    ["x", "y", "u:a", "u:b", "t:a", "t:b", "t:b%7C1", "t:default", "team"];
 /// The stored name and the prefix of each template, broader prefixes first. The last two templates
 /// create budgets.
 pub const TEMPLATES: [(&str, &str); 4] =
@@ -247,6 +245,13 @@ pub struct Report {
     pub limit: Option<u64>,
     pub reset_ms: Option<u64>,
     pub billed: Option<&'static [(&'static str, u64)]>,
+    /// The units of `billed` that are a guess.
+    pub estimated_part: Option<&'static [(&'static str, u64)]>,
+    /// Replaces the price of `billed`.
+    pub spend: Option<u64>,
+    pub estimated_spend: Option<u64>,
+    /// The budgets that another lease has charged, if one pays for the request.
+    pub paid: Option<&'static [&'static str]>,
     /// Replaces `used` for the limits of the resource.
     pub counted: Option<Used>,
     /// The longest window to which `counted` applies.
@@ -267,8 +272,28 @@ pub struct Acquire {
     pub wait_ms: u64,
     pub ttl_ms: Option<u64>,
     pub lane: &'static str,
+    /// True if the request names its lane even if that is `default`.
+    pub names_lane: bool,
     pub user: Option<&'static str>,
     pub alternatives: Vec<&'static str>,
+    pub terms: Terms,
+}
+
+impl Acquire {
+    pub fn given_lane(&self) -> Option<&'static str> {
+        (self.names_lane || self.lane != "default").then_some(self.lane)
+    }
+}
+
+/// The fields of an acquire that only budgets read.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Terms {
+    /// The most that the request can use of `a`, `b` and `characters`, which never has a price.
+    pub earmark: Option<[u64; 3]>,
+    /// The prices of which the work needs one.
+    pub priced_by: Option<&'static [&'static str]>,
+    /// The budgets that another lease has charged, if one pays for the request.
+    pub paid: Option<&'static [&'static str]>,
 }
 
 /// A report from a node that holds blocks (capacity reserved for fast grants) of one resource.

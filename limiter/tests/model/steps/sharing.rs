@@ -25,6 +25,8 @@ pub struct Features {
     pub adaptive: bool,
     /// Budgets, prices and daily usage.
     pub billing: bool,
+    /// The billing of level 10, which `terms.rs` generates.
+    pub terms: bool,
     pub fail_fast: bool,
 }
 
@@ -46,6 +48,7 @@ impl Features {
             fast,
             adaptive: false,
             billing: false,
+            terms: false,
             fail_fast: false,
         }
     }

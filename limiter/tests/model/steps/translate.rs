@@ -12,7 +12,7 @@ use siphasher::sip::SipHasher13;
 
 use super::{
     Acquire, BillingChange, COSTS, Change, Command, Condition, Cost, Kind, Lane, LaneChange, Limit,
-    Load, Report, Spec, Sync, TEMPLATES, TrueUp, Used,
+    Load, Report, Spec, Sync, TEMPLATES, Terms, TrueUp, Used,
 };
 
 /// The lease number of a block's first permit, its count of settled permits, and its salt.
@@ -376,13 +376,13 @@ pub fn command(
             billed: report.billed.map(|parts| map(parts.iter().copied())),
             counted: used(report.counted, names),
             counted_window_ms: report.counted_window_ms,
-            details: None,
             basis: match (report.is_unused, report.is_estimated) {
                 (true, _) if report.is_extended => core::Basis::UnusedExtended,
                 (true, _) => core::Basis::Unused,
                 (_, true) => core::Basis::Estimated,
                 _ => core::Basis::Unstated,
             },
+            details: details(report).boxed(),
         }),
         Command::Extend { request, ttl_ms, report } => core::Command::Extend(core::Extend {
             lease: lease_of(*request),
@@ -437,9 +437,31 @@ fn acquire(source: &Acquire, names: Dimensions) -> core::Acquire {
         wait_ms: core::WaitMs::new(source.wait_ms).unwrap(),
         ttl_ms: source.ttl_ms.map(ttl),
         metadata: core::Metadata::new(user.into_iter().collect()).unwrap(),
-        lane: (source.lane != "default").then(|| core::LaneName::new(source.lane).unwrap()),
+        lane: source.given_lane().map(|lane| core::LaneName::new(lane).unwrap()),
         alternatives: source.alternatives.iter().map(|name| resource_name(name)).collect(),
-        terms: None,
+        terms: terms(source.terms, names).boxed(),
+    }
+}
+
+fn paid(budgets: &[&str]) -> Vec<core::ResourceName> {
+    budgets.iter().map(|name| resource_name(name)).collect()
+}
+
+fn terms(terms: Terms, [a, b]: Dimensions) -> core::BillTerms {
+    core::BillTerms {
+        earmark: terms.earmark.map(|most| map([a, b, "characters"].into_iter().zip(most))),
+        priced_by: terms.priced_by.map(|keys| keys.iter().map(|key| price_key(key)).collect()),
+        paid: terms.paid.map(paid),
+        ..core::BillTerms::default()
+    }
+}
+
+fn details(report: &Report) -> core::BillDetails {
+    core::BillDetails {
+        estimated_part: report.estimated_part.map(|parts| map(parts.iter().copied())),
+        spend: report.spend,
+        estimated_spend: report.estimated_spend,
+        paid: report.paid.map(paid),
     }
 }
 

@@ -62,7 +62,7 @@ fn predict_period(calendar: &Calendar, number: i64, overdue_ms: u64) -> Option<(
 
 impl Region {
     fn new(nth: usize, level: u32) -> Self {
-        let budgets = vec![BudgetEntry::new("tenant:{lane}").unwrap()];
+        let budgets = vec![BudgetEntry::new("tenant:{lane=default}").unwrap()];
         Self {
             name: Placement::new(&format!("region-{nth}")).unwrap(),
             group: Group::at_level(
