@@ -195,7 +195,8 @@ class Benchmark:
         net.heal(self._tag)
 
         def global_spend() -> list[int]:
-            limits = self._other.get(f"/v1/resources/{COPIES}:large/usage").get("limits", {})
+            usage = self._other.get(f"/v1/resources/{COPIES}:large/usage")
+            limits = {} if usage.get("stale") else usage.get("limits", {})
             return [limit["used"] for limit in limits.values()]
 
         expected = [(spent + large) * 10_000_000]

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from stage import Stage
 
 FILE = "copies.jsonl"
+_READ_S = 30.0
 
 
 def note(stage: Stage, kind: str, at: int, **fields: Any) -> None:
@@ -38,8 +39,14 @@ def noting(stage: Stage, kind: str, **fields: Any) -> Iterator[dict[str, Any]]:
 
 
 def read_usage(stage: Stage, tenant: str, is_final: bool) -> None:
+    """Reads the global budget. A stale response is only the copy of one region."""
+
+    def current() -> Any:
+        usage = stage.ask("GET", f"/v1/resources/tenant:{tenant}/usage")[1]
+        return None if usage.get("stale") else usage
+
     with noting(stage, "usage", tenant=tenant, is_final=is_final) as fields:
-        limits = stage.ask("GET", f"/v1/resources/tenant:{tenant}/usage")[1]["limits"]
+        limits = stage.until("the global group answers a read", current, _READ_S)["limits"]
         fields["used"] = {name: limit["used"] for name, limit in limits.items()}
 
 

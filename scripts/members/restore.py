@@ -96,7 +96,7 @@ class Scenario:
     def get(self, path: str) -> Any:
         def attempt() -> Any:
             status, body = self.cluster.get(4, path)
-            return body if status == 200 and not body.get("unreachable") else None
+            return body if status == 200 and not (body.get("unreachable") or body.get("stale")) else None
 
         return eventually(f"GET {path} succeeds", attempt)
 

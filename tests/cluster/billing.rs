@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::backup::{lose_everything, restore};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success};
-use crate::harness::billing::{cap, stable_day};
+use crate::harness::billing::{cap, prices, stable_day};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
 use crate::machine_lock::MachineLock;
 use crate::regions::{EU, US, local_regions};
@@ -78,6 +78,40 @@ async fn fifty_workers_on_two_models_get_exactly_their_budget_through_a_failover
     );
 }
 
+#[tokio::test]
+async fn earmarks_survive_a_failover_and_a_restart_of_all_nodes() {
+    let _machine = MachineLock::shared();
+    let mut cluster = Cluster::formed(3).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let node = cluster.at(follower).clone();
+    node.define("tenants", json!({"match": "tenant:*", "limits": cap(20_000, "spend")})).await;
+    let model = json!({"limits": concurrency(9), "budgets": ["tenant:{lane}"], "prices": prices()});
+    node.define("r", model).await;
+    // Each request is charged 100 and can cost 10,000, so two of them fill the cap.
+    let chat = json!({"lane": "acme", "load": {"output": 10}, "earmark": {"output": 1_000}, "ttl_ms": 600_000});
+    let acquire = async |key| {
+        post_until_final(std::slice::from_ref(&node), "/v1/resources/r/acquire", key, &chat).await
+    };
+    let assert_earmarked = async |key| {
+        assert_eq!(acquire(key).await.is(429).body["violated"], json!(["earmark:cap"]));
+    };
+    let first = acquire("first").await;
+    acquire("second").await.is(200);
+
+    cluster.node_mut(leader).kill().await;
+    assert_earmarked("failed-over").await;
+    node.release_with(&first, json!({"used": {"output": 0}})).await.is(200);
+    acquire("third").await.is(200);
+
+    for id in (1..=3).filter(|id| *id != leader) {
+        cluster.node_mut(id).stop().await;
+    }
+    cluster.start().await;
+    assert_earmarked("restarted").await;
+    assert_eq!(node.cap_used("tenant:acme").await, 200);
+    cluster.assert_converged(&[1, 2, 3]).await;
+}
+
 /// Repeats the release of `first` after each event. It must be counted only once.
 #[tokio::test]
 async fn usage_and_budget_charges_survive_a_retried_release_a_failover_and_a_restore() {
@@ -99,6 +133,7 @@ async fn usage_and_budget_charges_survive_a_retried_release_a_failover_and_a_res
         let row = json!({
             "day": day, "resource": "r", "lane": "acme", "leases": ended, "used": 400 * ended,
             "dimensions": {}, "spend": 800 * ended, "estimated": 0, "estimated_spend": 0,
+            "billed": {"load": 400 * ended},
         });
         assert_eq!(node.daily_usage("").await, [row]);
         assert_eq!(node.daily_usage("period=month").await[0]["spend"], 800 * ended);

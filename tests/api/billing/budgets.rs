@@ -7,10 +7,11 @@ use crate::harness::billing::cap;
 use crate::harness::{InProcessNode, concurrency, rate};
 
 /// Starts a node with a resource `r`. Each lane of `r` is a tenant, with a budget of 10 load units.
+/// A request without a lane belongs to the tenant `default`.
 async fn node_with_tenants(limits: Value) -> InProcessNode {
     let node = InProcessNode::start().await;
     node.client.define("tenants", json!({"match": "tenant:*", "limits": cap(10, "load")})).await;
-    node.client.define("r", json!({"limits": limits, "budgets": ["tenant:{lane}"]})).await;
+    node.client.define("r", json!({"limits": limits, "budgets": ["tenant:{lane=default}"]})).await;
     node
 }
 
@@ -166,13 +167,13 @@ async fn rejections_by_a_paused_resource_charge_no_budget() {
 async fn a_shadow_budget_counts_and_can_then_be_enforced() {
     let node = node_with_tenants(rate(100, 60_000)).await;
     let client = &node.client;
-    let shadow = json!({"budgets": null, "shadow_budgets": ["tenant:{lane}"]});
+    let shadow = json!({"budgets": null, "shadow_budgets": ["tenant:{lane=default}"]});
     client.patch("/v1/resources/r", shadow).await.is(200);
     // Two loads of 6: the second exceeds the shadow budget of 10, but is granted and counted.
     for over in [Value::Null, json!(["tenant:default"])] {
         assert_eq!(client.granted("r", json!({"load": 6})).await.body["over_budget"], over);
     }
-    client.patch("/v1/resources/r", json!({"budgets": ["tenant:{lane}"]})).await.is(200);
+    client.patch("/v1/resources/r", json!({"budgets": ["tenant:{lane=default}"]})).await.is(200);
     client.acquire("r", json!({})).await.assert_budget_problem(
         "tenant:default",
         429,

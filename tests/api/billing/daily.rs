@@ -46,7 +46,7 @@ async fn a_row_sums_released_and_expired_leases_and_outlives_its_resource() {
     let row = json!({
         "day": day, "resource": "r", "lane": "default", "leases": 2, "used": 410,
         "dimensions": {"input": 310, "output": 100}, "spend": 1_775, "estimated": 1,
-        "estimated_spend": 25,
+        "estimated_spend": 25, "billed": {"input": 300, "output": 100},
     });
     assert_eq!(client.daily_usage("lane=default").await, [row]);
 }

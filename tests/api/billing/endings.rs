@@ -43,8 +43,8 @@ async fn totals(client: &Client) -> [u64; 4] {
 async fn a_late_release_gives_the_same_bill_as_one_in_time() {
     // Each case is the body of a release, and the `totals` of one lease that is released with it.
     for (report, expected) in [
-        // Without a report, the load is the estimate.
-        (json!({}), [1, 1, 1_100, 1_100]),
+        // Without a report, the load is the estimate. The fee is known.
+        (json!({}), [1, 1, 1_100, 100]),
         // Work that never started, or that the provider throttled, is not counted.
         (json!({"unused": true}), [0, 0, 0, 0]),
         (json!({"outcome": "throttled"}), [0, 0, 0, 0]),
@@ -52,11 +52,12 @@ async fn a_late_release_gives_the_same_bill_as_one_in_time() {
         (json!({"used": {"input": 7}}), [1, 0, 1_007, 0]),
         (json!({"used": {"input": 700}, "estimated": true}), [1, 1, 1_700, 1_700]),
         // The report omits `input`, which keeps its estimate of 100.
-        (json!({"used": {"cache_write": 1}}), [1, 1, 1_102, 1_102]),
+        (json!({"used": {"cache_write": 1}}), [1, 1, 1_102, 100]),
         // `images` has no price, so the lease keeps the spend of its load.
-        (json!({"used": {"images": 1}}), [1, 1, 1_100, 1_100]),
-        // `billed` is the complete usage. `cache_write_1h` defaults to the price of `cache_write`.
-        (json!({"billed": {"cache_write_1h": 5}, "estimated": false}), [1, 0, 1_010, 0]),
+        (json!({"used": {"images": 1}}), [1, 1, 1_100, 100]),
+        // `billed` is the complete usage. `cache_write_1h` is estimated at the price of `cache_write`.
+        (json!({"billed": {"cache_write": 5}, "estimated": false}), [1, 0, 1_010, 0]),
+        (json!({"billed": {"cache_write_1h": 5}}), [1, 1, 1_010, 10]),
     ] {
         let node = priced_node().await;
         let client = &node.client;

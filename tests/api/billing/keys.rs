@@ -63,7 +63,7 @@ async fn an_override_or_a_narrower_template_cannot_bypass_a_budget() {
     admin.define("tenants", template("tenant:*", &[])).await;
     admin.define("team", template("team:*", &[TENANT])).await;
     // This acquire creates the instance `team:r`, and needs no scope for the budget.
-    admin.scoped("acquire", &["team:*"]).await.granted("team:r", json!({})).await;
+    admin.scoped("acquire", &["team:*"]).await.granted("team:r", json!({"lane": "acme"})).await;
 
     team.put("/v1/templates/narrow", template("team:n*", &[])).await.is(403);
     team.put("/v1/templates/narrow", template("team:n*", &[TENANT])).await.is(201);

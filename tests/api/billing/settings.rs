@@ -75,7 +75,10 @@ async fn a_bad_setting_names_its_field_and_changes_nothing() {
         // A resource with prices cannot limit spend itself. Only its budgets can.
         (json!({"prices": prices(), "limits": cap(5, "spend")}), 422, "prices"),
     ];
-    for entry in ["", "{lane}", "a:{lane}x", "a:{lane}{lane}", "a:{user}", "a:{metadata.}", "a:*"] {
+    let bad_placeholders = ["a:{user}", "a:{metadata.}", "a:{lane=}", "a:{lane=a b}", "a:{lane"];
+    // Without a separator between two placeholders, two tenants could get the same name.
+    let ambiguous = ["a:{lane}{metadata.b}", "a:{lane}x{metadata.b}"];
+    for entry in [&["", "{lane}", "a:*"][..], &bad_placeholders, &ambiguous].concat() {
         cases.push((json!({"shadow_budgets": ["a", entry]}), 400, "shadow_budgets[1]"));
     }
     for (settings, status, field) in cases {

@@ -2,6 +2,7 @@
 //!
 //! `wan` builds the network: one namespace per region, with latency and partitions between them.
 
+mod bills;
 mod cancel;
 mod closing;
 mod copies;
@@ -17,6 +18,7 @@ mod money;
 mod partition;
 mod placement;
 mod restore;
+mod stale;
 mod surge;
 mod visibility;
 mod voters;
