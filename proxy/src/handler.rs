@@ -72,6 +72,10 @@ async fn respond(
     let body = Unread::new(&head.headers, body);
     let url = proxy.upstream.url(&head.uri);
     let provider = provider(proxy, &head, url.as_ref().unwrap_or(&proxy.upstream.base));
+    // The client resends the request, so this response is not recorded as an error.
+    if allowed.is_ok() && options::are_withheld(&proxy.args, &head.headers) {
+        return Rejection::asks_for_tenant().response(provider).map(Either::Left);
+    }
 
     match async { forward(proxy, provider, allowed.and(url)?, head, body, paid).await }.await {
         Ok(response) => response.map(Either::Right),

@@ -20,6 +20,8 @@ const METADATA: &str = "ratequeue-metadata";
 pub const PAID: &str = "ratequeue-paid";
 /// No request header that starts with this is forwarded.
 pub const PREFIX: &str = "ratequeue-";
+/// A client has `RateQueue-*` headers, and resends the request with them if the proxy asks.
+pub const WITHHELD: &str = "tenant-withheld";
 
 #[derive(Debug)]
 pub struct Options {
@@ -35,6 +37,11 @@ impl Options {
         let place = Place { priority: priority(args, headers)?, lane: lane(args, headers)? };
         Ok(Self { place, metadata: metadata(headers)?, paid: paid(headers)? })
     }
+}
+
+/// Returns true if the client has withheld headers that the proxy would obey.
+pub fn are_withheld(args: &Args, headers: &HeaderMap) -> bool {
+    !args.ignore_headers && headers.contains_key(WITHHELD)
 }
 
 fn priority(args: &Args, headers: &HeaderMap) -> Result<u8, Rejection> {

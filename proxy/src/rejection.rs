@@ -59,6 +59,12 @@ impl Rejection {
         Self { field: Some(LANE.into()), ..Self::bad_request(message) }
     }
 
+    /// Asks a client to resend its request with the headers that it has withheld.
+    pub fn asks_for_tenant() -> Self {
+        let message = "the request has the header Tenant-Withheld. Send it again without that.";
+        Self { field: Some(LANE.into()), ..Self::bad_request(message) }
+    }
+
     pub fn unavailable(message: String) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, UNAVAILABLE, message)
     }

@@ -29,8 +29,8 @@ const HOP_BY_HOP: [&str; 8] = [
     "transfer-encoding",
     "upgrade",
 ];
-/// Standard request headers that are addressed to the proxy.
-const CONSUMED: [&str; 2] = ["host", "expect"];
+/// Request headers that are addressed to the proxy, besides those with its prefix.
+const CONSUMED: [&str; 3] = ["host", "expect", options::WITHHELD];
 
 /// A request that got no response.
 #[derive(Debug)]

@@ -47,6 +47,24 @@ async fn a_resource_name_needs_the_lane_only_of_a_request_that_takes_a_lease() {
     assert_eq!(setup.load_of("m", proxy.get("/v1/models"), "", "{}").await, 1);
 }
 
+#[tokio::test]
+async fn a_withheld_tenant_is_asked_for_unless_headers_are_ignored() {
+    let setup = Setup::start(&["--lane", "other"]).await;
+    let withheld = |proxy: &ProxyProcess| proxy.chat().header("Tenant-Withheld", "1");
+    assert_missing(withheld(&setup.proxy), "lane", "Tenant-Withheld").await;
+    assert_eq!(setup.tokens_used().await, 0);
+    let metrics = send(setup.proxy.get("/_ratequeue/metrics")).await.unwrap().text().await.unwrap();
+    assert!(!metrics.contains("bad-request"), "{metrics}");
+
+    let (node, flags) = (setup.node.url(), ["--ignore-headers"]);
+    let wary = ProxyProcess::start(&node, &setup.upstream.url, "llm/m", &flags).await;
+    let response = send(withheld(&wary));
+    let (forwarded, peer) = setup.upstream.next().await;
+    assert!(!forwarded.contains("tenant-withheld"), "{forwarded}");
+    peer.respond(200, "", USAGE).await;
+    assert_eq!(response.await.unwrap().status(), 200);
+}
+
 /// Sends a chat request that is served. Returns the response's `RateQueue-Paid`.
 async fn paid_in_response(setup: &Setup, request: RequestBuilder) -> Option<Value> {
     let response = send(request.header("RateQueue-Future", "1"));
