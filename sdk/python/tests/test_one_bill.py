@@ -1,5 +1,7 @@
 """A request that passes several layers, or a client and the proxy, is billed once."""
 
+from contextlib import ExitStack
+
 import httpx
 import pytest
 from budgets import LOAD, ONE_CALL, spent
@@ -14,7 +16,7 @@ STREAM = {**CHAT, "stream": True}
 
 def bills(s):
     settled(s)
-    return {row["lane"]: (row["leases"], row["spend"]) for row in s.client.daily_usage(prefix=s.name)}
+    return {row["lane"]: (row["leases"], row.get("spend", 0)) for row in s.client.daily_usage(prefix=s.name)}
 
 
 @pytest.fixture
@@ -71,16 +73,82 @@ def test_the_proxy_learns_the_tenant_and_does_not_bill_again(post, layers, clien
     assert not any(name.startswith("ratequeue-") for name in outer.account.counts()["last"]["headers"])
 
 
+@each_post
+def test_the_first_request_names_its_tenant_to_a_proxy_that_does_not_need_it(
+    post, priced, setup, client, ratequeue_node
+):
+    outer, inner = setup(), priced(tenant="{lane=default}")
+    with (
+        proxy(url=ratequeue_node.url, upstream=inner.url, resource=inner.name) as (url, _),
+        ratequeue.install({url: outer.name}, client=client, lane="acme"),
+    ):
+        assert post(url + PATH, CHAT)[0] == 200
+        assert bills(inner) == {"acme": (1, ONE_CALL)}
+    assert "tenant-withheld" not in inner.account.counts()["last"]["headers"]
+
+
+def test_two_layers_reach_a_new_proxy_with_one_lease_each(layers, priced, client, ratequeue_node):
+    (outer, inner), last = layers, priced()
+    with (
+        proxy(url=ratequeue_node.url, upstream=last.url, resource=last.name) as (url, _),
+        ratequeue.install({url: inner.name}, client=client),
+        outer.wrap(httpx.Client()) as http,
+    ):
+        http.post(url + PATH, json=CHAT, headers={"RateQueue-Lane": "acme"}).raise_for_status()
+        assert [bills(s) for s in (outer, inner, last)] == [{"acme": (1, spend)} for spend in (ONE_CALL, 0, 0)]
+
+
+def test_only_a_request_that_has_a_tenant_and_can_be_resent_is_marked(setup):
+    s = setup()
+
+    def is_marked(lane, **body):
+        with s.wrap(httpx.Client(), lane=lane, load=LOAD) as http:
+            http.post(s.url + "/v1/files", **body)
+        return "tenant-withheld" in s.account.counts()["last"]["headers"]
+
+    assert is_marked("acme", json=CHAT)
+    assert not is_marked(None, json=CHAT)
+    assert not is_marked("acme", content=iter([b"{}"]), headers={"content-length": "2"})
+
+
+@pytest.mark.parametrize("amount", [None, 1])
+@pytest.mark.parametrize("through", ["layer", "proxy"])
+def test_a_cost_without_prices_leaves_the_bill_to_a_priced_lease(
+    through, amount, setup, priced, client, ratequeue_node
+):
+    outer, inner = setup(), priced()
+    client.resources.patch(outer.name, {"usage_days": 2})
+    with ExitStack() as stack:
+        url = inner.url
+        if through == "proxy":
+            url, _ = stack.enter_context(proxy(url=ratequeue_node.url, upstream=url, resource=inner.name))
+        else:
+            stack.enter_context(inner.install())
+        with outer.wrap(httpx.Client(), cost=lambda *_: amount) as http:
+            for _ in range(2):
+                http.post(url + PATH, json=CHAT).raise_for_status()
+        assert (bills(outer), bills(inner)) == ({"default": (2, 0)}, {"default": (2, 2 * ONE_CALL)})
+
+
+def test_of_two_costs_without_prices_the_outer_one_is_billed(setup, client):
+    outer, inner = setup(), setup()
+    for s in (outer, inner):
+        client.resources.patch(s.name, {"usage_days": 2})
+    with inner.install(cost=lambda *_: 2), outer.wrap(httpx.Client(), cost=lambda *_: 1) as http:
+        http.post(inner.url + PATH, json=CHAT)
+    assert (bills(outer), bills(inner)) == ({"default": (1, 10**6)}, {"default": (1, 0)})
+
+
 def test_a_request_that_the_proxy_has_billed_is_released_as_paid(priced, client, ratequeue_node):
     s, seen = priced(), []
     with (
-        proxy(url=ratequeue_node.url, upstream=s.url, resource=s.name) as (url, _),
+        proxy(url=ratequeue_node.url, upstream=s.url, resource=s.name, ignore_headers=True) as (url, _),
         s.wrap(httpx.Client(), on_release=seen.append) as http,
     ):
         for _ in range(2):
             http.post(url + PATH, json=CHAT)
         assert bills(s) == {"default": (4, 2 * ONE_CALL)}
-    assert ([info.cost * 10**6 for info in seen], spent(s)) == ([0, ONE_CALL], 2 * ONE_CALL)
+    assert ([info.cost * 10**6 for info in seen], spent(s)) == ([0, 0], 2 * ONE_CALL)
 
 
 def test_a_request_without_a_lease_leaves_the_bill_to_the_proxy(priced, ratequeue_node):

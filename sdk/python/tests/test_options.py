@@ -205,9 +205,10 @@ def test_a_pool_obeys_the_headers_of_its_client(by_lane, client):
         ({}, [("RateQueue-Lane", "a"), ("RateQueue-Lane", "b")], "percent-encoded"),
     ],
 )
-def test_a_header_must_be_valid_and_agree_with_the_options(options, headers, error, setup):
+@pytest.mark.parametrize("in_block", [True, False])
+def test_a_header_must_be_valid_and_agree_with_the_options(in_block, options, headers, error, setup):
     s = setup()
-    with s.install(), ratequeue.options(**options):
+    with s.install(**({} if in_block else options)), ratequeue.options(**(options if in_block else {})):
         if error is None:
             with_httpx(s.url + PATH, headers)
         else:

@@ -5,6 +5,7 @@ import type { Cluster } from "./cluster.js";
 import { spendOf } from "./cost.js";
 import { LeaseLost, messageOf } from "./errors.js";
 import type { Holder, Work } from "./holder.js";
+import type { Payer } from "./marks.js";
 import type { Scope } from "./options.js";
 import { discardBody, passThrough, peek } from "./pass-through.js";
 import { Attempt, type Charge, type Ending, type Plan } from "./providers/attempt.js";
@@ -26,8 +27,8 @@ const RELEASE_WAIT_MS = 1000;
 
 /** The way to the provider. */
 export interface Upstream {
-  /** `paid` has the lease's budgets, if the lease pays for the request. `content` replaces the body. */
-  send(paid?: readonly string[], content?: Content): Promise<Response>;
+  /** `payer` is given if the request has its own lease. `content` replaces the body. */
+  send(payer?: Payer, content?: Content): Promise<Response>;
   /** Returns a body that also asks for the usage of a stream, if the request needs that. */
   withUsage(): Content | undefined;
 }
@@ -49,8 +50,8 @@ export class Exchange implements Work {
   #isSkipped = false;
   #head: { status: number; headers: Headers } | undefined;
   #filter: UsageFilter | undefined;
-  /** The budgets that a proxy has charged for the request. */
-  #paidAtProxy: readonly string[] | undefined;
+  /** The budgets that a proxy or another layer has charged, if that pays for the request. */
+  #paidElsewhere: readonly string[] | undefined;
   /** The units that the release has reported. */
   #usage: Billed = {};
   #resolveReleased = () => {};
@@ -99,7 +100,7 @@ export class Exchange implements Work {
     }
 
     this.#head = { status: response.status, headers: response.headers };
-    this.#paidAtProxy = paidAtProxy(response.headers);
+    this.#paidElsewhere = paidAtProxy(response.headers) ?? this.#paidElsewhere;
     this.#attempt.receive(response.status, response.headers);
     this.#reportEarly();
     const onChunk = (chunk: Uint8Array) => {
@@ -124,11 +125,11 @@ export class Exchange implements Work {
 
   /** Sends the request. A billed stream asks for its usage, and is sent again as it was if that is rejected. */
   async #send(upstream: Upstream): Promise<Response> {
-    const { estimates, isPriced, billedLane } = this.#attempt.plan;
-    const paid = isPriced ? Object.keys(this.lease.grant.view.budgets ?? {}) : undefined;
+    const { estimates, billedLane } = this.#attempt.plan;
+    const payer = this.#payer();
     const changed = billedLane !== undefined && !estimates.rejectsStreamUsage && upstream.withUsage();
-    if (!changed) return upstream.send(paid);
-    const first = await upstream.send(paid, changed);
+    if (!changed) return upstream.send(payer);
+    const first = await upstream.send(payer, changed);
     if (!STREAM_USAGE.statuses.includes(first.status)) {
       this.#filter = new UsageFilter();
       return first;
@@ -136,10 +137,20 @@ export class Exchange implements Work {
     const { response, start } = await peek(first, STREAM_USAGE.error_bytes, this.options.signal);
     if (!rejectsUsage(first.status, start)) return response;
     discardBody(response);
-    const second = await upstream.send(paid);
+    const second = await upstream.send(payer);
     // An error that merely quotes the body must not turn off the usage of other requests.
     estimates.rejectsStreamUsage ||= second.ok;
     return second;
+  }
+
+  #payer(): Payer {
+    const { view } = this.lease.grant;
+    const budgets = Object.keys(view.budgets ?? {});
+    if (view.spend !== undefined) return { paid: budgets };
+    const waive = (paid: readonly string[]) => {
+      this.#paidElsewhere = paid;
+    };
+    return this.#attempt.plan.hasCost ? { byCost: { budgets, waive } } : {};
   }
 
   /** Releases the lease without sending the request. */
@@ -223,7 +234,7 @@ export class Exchange implements Work {
       used,
       ...charge,
       ...this.#ownPrice(charge, used ?? plan.load),
-      paid: this.#paidAtProxy,
+      paid: this.#paidElsewhere,
       counted,
       counted_window_ms: countedWindowMs,
       unused: this.#isSent ? undefined : true,
@@ -252,7 +263,7 @@ export class Exchange implements Work {
   onReleased(spend: Spend | undefined): void {
     const { listeners, enclosing, model, metadata, terms } = this.options;
     if (!listeners || this.#isSkipped) return;
-    const isPaid = (terms?.paid ?? this.#paidAtProxy) !== undefined;
+    const isPaid = (terms?.paid ?? this.#paidElsewhere) !== undefined;
     const ended = {
       grant: this.lease.grant,
       spend,

@@ -15,7 +15,7 @@ import { type Body, NO_BODY, readBody, readForm } from "./providers/body.js";
 import { BILLING, detect, detectForTokens, type Provider, providerNamed } from "./providers/profile.js";
 import { Endpoint, type Model } from "./providers/request.js";
 import { withUsage } from "./providers/stream-usage.js";
-import { isProxy } from "./proxies.js";
+import { isProxy, WITHHELD } from "./proxies.js";
 import { rejection } from "./rejection.js";
 import { headersOf, methodOf, type Outgoing, requestIn, Sender, withContent } from "./sender.js";
 import { isResourceName } from "./validate.js";
@@ -54,7 +54,9 @@ export class LimitedRequest {
     this.#signal = init.signal ?? requestIn(input)?.signal;
     this.#headers = headersOf(input, init);
     this.#controls = takeControls(this.#headers);
-    if (this.#controls) init.headers = this.#headers;
+    if (this.#controls || this.#headers.has(WITHHELD)) init.headers = this.#headers;
+    // The innermost layer resends the request to a proxy, so that no layer takes a second lease.
+    this.#headers.delete(WITHHELD);
     this.#userAgent = this.#headers.get("user-agent") ?? "";
     this.#endpoint = this.#endpointOf(url);
     const isPlain = !this.#endpoint.format && !policy.provider && policy.load === undefined;
@@ -190,8 +192,8 @@ export class LimitedRequest {
       prompt: endpoint.prompt(body),
       work: endpoint.work(body),
       withUsage: () => withUsage(endpoint, outgoing.init.headers ?? this.#headers, body),
-      send: (paid, content) =>
-        sender.send(content ? withContent(outgoing, content) : outgoing, { resource, paid }),
+      send: (payer, content) =>
+        sender.send(content ? withContent(outgoing, content) : outgoing, { resource, ...payer }),
       hasSdkToken: this.#headers.has("x-stainless-lang") && this.#headers.has("authorization"),
       maySkipLease: endpoint.isLimitedSeparately && usesModel && load === undefined,
     };

@@ -2,7 +2,8 @@
  * Marks that tell the inner layers of a request what its outer layers know.
  *
  * One request may pass `rq.fetch` and the installed global `fetch`. It takes one lease per resource, has
- * the same tenant in each, and is billed only by the outermost lease that has a spend.
+ * the same tenant in each, and is billed only by the outermost lease that has a spend. If none has one, the
+ * outermost with a `cost` is billed.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -17,12 +18,18 @@ export interface Marks {
   tenant?: Tenant;
 }
 
-export interface OuterLease {
+export interface OuterLease extends Payer {
   /** The URLs of the client that holds it. */
   nodes: readonly string[];
   resource: string;
-  /** The budgets that it has charged, if it has a spend. */
-  paid: readonly string[] | undefined;
+}
+
+/** A lease's part in the bill of its request. */
+export interface Payer {
+  /** The budgets that it has charged, if it has a spend from prices. A `cost` alone may yield nothing. */
+  paid?: readonly string[] | undefined;
+  /** Set if only a `cost` prices it. `waive` takes the budgets of another lease that pays instead. */
+  byCost?: { budgets: readonly string[]; waive(paid: readonly string[]): void } | undefined;
 }
 
 export const NO_MARKS: Marks = { layers: [], leases: [] };
@@ -48,6 +55,13 @@ export function marksOf(init: Marked, url?: string): Marks | undefined {
 /** Returns the budgets that the leases have charged, or undefined if none of them pays for the request. */
 export function paidBy(leases: readonly OuterLease[]): string[] | undefined {
   return leases.some(({ paid }) => paid) ? [...new Set(leases.flatMap(({ paid }) => paid ?? []))] : undefined;
+}
+
+/** An outer lease that has only a `cost` gives way to the prices of an inner one, but not to its `cost`. */
+export function choosePayer(outer: readonly Payer[], { paid, byCost }: Payer): void {
+  const others = outer.flatMap((each) => each.byCost ?? []);
+  if (paid) for (const other of others) other.waive(paid);
+  else if (others[0]) byCost?.waive(others[0].budgets);
 }
 
 /** Keeps the marks in the asynchronous context. Use it sparingly: that slows every promise of the process. */

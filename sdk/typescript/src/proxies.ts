@@ -2,7 +2,7 @@
  * Requests whose upstream is `ratequeue proxy`, which takes its own lease for them.
  *
  * The proxy must know their tenant, and that they are paid for. No provider may see either, so an origin
- * gets these headers only after it has responded as a proxy.
+ * gets these headers only after it has responded as a proxy. Until then, a marker makes a proxy ask for them.
  */
 
 import { controlHeaders } from "./controls.js";
@@ -14,6 +14,8 @@ import type { RequestOptions } from "./types.js";
 
 const PAID = "ratequeue-paid";
 const PROXY = "ratequeue-proxy";
+/** The marker, which tells a provider nothing. */
+export const WITHHELD = "tenant-withheld";
 
 const origins = processWide("proxies", () => new Recent<true>());
 
@@ -32,17 +34,21 @@ export function isProxy(origin: string): boolean {
   return origins.has(origin);
 }
 
-/** Sends a request. If it turns out to have met a proxy that needs its tenant, it is sent once more. */
+/** Sends a request. If it turns out to have met a proxy that asks for its tenant, it is sent once more. */
 export async function sendPastProxy({ origin, options, paid, isRepeatable, send }: Hop): Promise<Response> {
   const sendToProxy = () =>
     send({ ...controlHeaders(options), ...(paid && { [PAID]: JSON.stringify(paid) }) });
   if (isProxy(origin)) return sendToProxy();
-  const response = await send();
+  const { lane, priority, metadata } = options;
+  const mayResend =
+    isRepeatable && ((lane ?? priority ?? paid) != null || Object.keys(metadata ?? {}).length > 0);
+  // The proxy itself serves only plain HTTP, and providers do not.
+  const response = await send(mayResend && origin.startsWith("http:") ? { [WITHHELD]: "1" } : undefined);
   // After a redirect, the response may be from another origin.
   if (!response.headers.has(PROXY) || response.redirected) return response;
   origins.set(origin, true);
   const lacksTenant = response.status === 400 && response.headers.has("ratequeue-missing");
-  if (!lacksTenant || !isRepeatable || (options.lane ?? options.metadata) == null) return response;
+  if (!lacksTenant || !mayResend) return response;
   discardBody(response);
   return sendToProxy();
 }

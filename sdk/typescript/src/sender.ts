@@ -2,7 +2,7 @@
 
 import type { Fetch } from "./fetch.js";
 import { mayReachLayer, urlOf } from "./install.js";
-import { type Marks, type OuterLease, paidBy, sendMarked, track } from "./marks.js";
+import { choosePayer, type Marks, type OuterLease, paidBy, sendMarked, track } from "./marks.js";
 import { discardBody } from "./pass-through.js";
 import { type Content, isStream } from "./providers/body.js";
 import { sendPastProxy } from "./proxies.js";
@@ -44,6 +44,7 @@ export class Sender {
 
   /** `lease` is that of the sending layer. */
   send(outgoing: Outgoing, lease?: Omit<OuterLease, "nodes">): Promise<Response> {
+    if (lease) choosePayer(this.#outerLeases, lease);
     const leases = [...this.marks.leases, ...(lease ? [{ ...lease, nodes: this.settings.urls }] : [])];
     return this.#sendHop(outgoing, { ...this.marks, leases }, 0);
   }

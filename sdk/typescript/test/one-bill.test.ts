@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { text } from "node:stream/consumers";
 import { type TestContext, test } from "node:test";
+import type { Fetch } from "../src/index.js";
 import { BINARY, serve, start, startNode, until, usedWhenIdle } from "./harness.js";
 import { CHAT, ONE_CALL, openShop, outcome, post } from "./shop.js";
 
@@ -60,6 +61,50 @@ test("the proxy learns the tenant, and the request is billed once", async (t) =>
   assert.deepEqual([await spent(), await spent("all")], [2 * ONE_CALL, 2 * ONE_CALL]);
   assert.equal(provider.requests.length, 2);
   assert.doesNotMatch(provider.requests.flatMap(({ headers }) => Object.keys(headers)).join(), /ratequeue/);
+});
+
+test("the first request names its tenant to a proxy that does not need it", async (t) => {
+  const { rq, name, inner, url, provider, definition, spendByResource } = await withInner(t);
+  const last = `${name}/last`;
+  await rq.resources.put(last, { ...definition, budgets: [`${name}:{lane=default}`] });
+  const proxy = await startProxy(url, last);
+  using _ = rq.install({ [proxy]: inner });
+  assert.equal(await outcome(rq.fetch(name)(proxy + CHAT, post({}, { "RateQueue-Lane": lane }))), "200");
+  await usedWhenIdle(rq, last);
+  const spends = { [`${name} acme`]: ONE_CALL, [`${inner} acme`]: 0, [`${last} acme`]: 0 };
+  assert.deepEqual(await spendByResource(), spends);
+  assert.equal(provider.requests[0]?.headers["tenant-withheld"], undefined);
+});
+
+test("only a request that has a tenant, can be resent and uses plain HTTP is marked", async (t) => {
+  const { rq, name, url } = await openShop(t, node.url, { prices: {}, budgets: [] });
+  const fetch: Fetch = async (_, init) => Response.json(new Headers(init?.headers).has("tenant-withheld"));
+  const isMarked = async (to: string, options: object, body: BodyInit = "") =>
+    (await rq.fetch(name, { ...options, fetch })(to, { method: "POST", body })).json();
+  assert.equal(await isMarked(url, { lane }), true);
+  assert.equal(await isMarked(url, {}), false);
+  assert.equal(await isMarked(url, { lane }, new Blob(["upload"]).stream()), false);
+  assert.equal(await isMarked(url.replace("http", "https"), { lane }), false);
+});
+
+for (const through of ["layer", "proxy"])
+  test(`a cost without prices leaves the bill to a priced ${through}`, async (t) => {
+    const { rq, name, inner, url, spendByResource } = await withInner(t);
+    await rq.resources.patch(name, { budgets: [], prices: { input: null, cache_read: null, output: null } });
+    const to = through === "proxy" ? await startProxy(url, inner) : url;
+    using _ = rq.install({ [url]: inner });
+    for (const amount of [undefined, 1])
+      assert.equal(await outcome(rq.fetch(name, { lane, cost: () => amount })(to + CHAT, post())), "200");
+    assert.deepEqual(await spendByResource(), { [`${name} acme`]: 0, [`${inner} acme`]: 2 * ONE_CALL });
+  });
+
+test("of two costs without prices, the outer one is billed", async (t) => {
+  const { rq, name, inner, url, spendByResource } = await withInner(t);
+  for (const each of [name, inner])
+    await rq.resources.patch(each, { budgets: [], prices: { input: null, cache_read: null, output: null } });
+  using _ = rq.install({ [url]: inner }, { cost: () => 2 });
+  assert.equal(await outcome(rq.fetch(name, { lane, cost: () => 1 })(url + CHAT, post())), "200");
+  assert.deepEqual(await spendByResource(), { [`${name} acme`]: 1e6, [`${inner} acme`]: 0 });
 });
 
 test("a redirect behind the proxy is followed as usual, but without the tenant's headers", async (t) => {

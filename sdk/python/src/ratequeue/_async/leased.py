@@ -154,8 +154,9 @@ async def _exchange(
 
 async def _transmit(outgoing: Outgoing, transport: Any, request: Any) -> Any:
     """Sends a request with its changes, and again if its response calls for other changes."""
+    is_repeatable = httpx_like.is_repeatable(request)
     while True:
-        changed = httpx_like.changed(request, outgoing.changes())
+        changed = httpx_like.changed(request, outgoing.changes(is_repeatable))
         with outgoing.sending():
             response = await _installed(transport, request.url).handle_async_request(changed)
         try:
@@ -164,7 +165,7 @@ async def _transmit(outgoing: Outgoing, transport: Any, request: Any) -> Any:
         except BaseException:
             await response.aclose()
             raise
-        if not outgoing.repeats(response.status_code, response.headers, start, httpx_like.is_repeatable(request)):
+        if not outgoing.repeats(response.status_code, response.headers, start, is_repeatable):
             return response
         await response.aclose()
 

@@ -152,8 +152,9 @@ def _exchange(policy: Policy, outgoing: Outgoing, attempt: Attempt, lease: Lease
 
 def _transmit(outgoing: Outgoing, transport: Any, request: Any) -> Any:
     """Sends a request with its changes, and again if its response calls for other changes."""
+    is_repeatable = httpx_like.is_repeatable(request)
     while True:
-        changed = httpx_like.changed(request, outgoing.changes())
+        changed = httpx_like.changed(request, outgoing.changes(is_repeatable))
         with outgoing.sending():
             response = _installed(transport, request.url).handle_request(changed)
         try:
@@ -162,7 +163,7 @@ def _transmit(outgoing: Outgoing, transport: Any, request: Any) -> Any:
         except BaseException:
             response.close()
             raise
-        if not outgoing.repeats(response.status_code, response.headers, start, httpx_like.is_repeatable(request)):
+        if not outgoing.repeats(response.status_code, response.headers, start, is_repeatable):
             return response
         response.close()
 

@@ -23,7 +23,7 @@ from .._async.lease import Lease
 from .._core.feedback import Ending
 from .._providers.response import ProviderResponse
 from .._providers.stream_usage import UsageFilter
-from . import controls, patches, routes, signing
+from . import controls, patches, proxies, routes, signing
 from .attempt import Attempt
 from .outgoing import Changes, Outgoing
 from .policy import Policy, Request, content_of, is_repeatable
@@ -84,8 +84,8 @@ class _CompleteHeaders(CIMultiDict[str]):
 
     def _before_removing(self, key: str) -> None:
         if key.lower() == "authorization":
-            for name in controls.find(self):
-                del self[name]
+            for name in (*controls.find(self), proxies.WITHHELD):
+                super().popall(name, None)
 
 
 def hook_headers(prepare: Any) -> Any:
@@ -120,14 +120,15 @@ async def _transmit(outgoing: Outgoing, session: Any, send: Callable[..., Any], 
     check = arguments.get("raise_for_status")
     check = session._raise_for_status if check is None else check
     while True:
-        changed = _changed(session, arguments, outgoing.changes())
+        changed = _changed(session, arguments, outgoing.changes(is_repeatable(arguments.get("data"))))
         checks_later = check and outgoing.may_repeat
         response = await send(**({**changed, "raise_for_status": False} if checks_later else changed))
         try:
             size = outgoing.error_bytes(response.status)
             start = await _peek(response.content, size) if size else b""
             # After a redirect, the response may be from a proxy at another origin.
-            headers = {} if response.history else response.headers
+            has_moved = response.history and response.history[0].url.origin() != response.url.origin()
+            headers = {} if has_moved else response.headers
             if not outgoing.repeats(response.status, headers, start, is_repeatable(arguments.get("data"))):
                 if checks_later:
                     await check(response) if callable(check) else response.raise_for_status()

@@ -99,6 +99,8 @@ class Attempt:
         self.lease: Optional[LeaseView] = None
         self._cost: Optional[Cost] = None
         """The function that prices :attr:`lease`. The lease of an outage mode is never billed, so it has none."""
+        self._paid: Optional[list[str]] = None
+        """The budgets of another layer's lease, if that pays instead of :attr:`_cost`."""
         self.nodes: Sequence[str] = ()
         """The URLs of the cluster that has granted :attr:`lease`."""
         self.learned: Optional[Estimates] = None
@@ -163,6 +165,22 @@ class Attempt:
         return self.lease is not None and (self.lease.spend is not None or self._cost is not None)
 
     @property
+    def on_paid(self) -> Optional[Callable[[list[str]], None]]:
+        """The function that waives the bill, if only ``cost`` prices the lease."""
+        return self._waive if self._cost and self.lease and self.lease.spend is None else None
+
+    def _waive(self, budgets: list[str]) -> None:
+        self._paid = budgets
+
+    def _choose_payer(self, lease: LeaseView) -> None:
+        """An outer lease that has only a ``cost`` gives way to this one's prices, but not to its ``cost``."""
+        for layer in layers.of_cluster(self.nodes):
+            if layer.on_paid and lease.spend is not None:
+                layer.on_paid(list(lease.budgets or ()))
+            elif layer.on_paid and layer.lease and self._cost and self._paid is None:
+                self._waive(list(layer.lease.budgets or ()))
+
+    @property
     def is_billed(self) -> bool:
         return self.pays or (self.lease is not None and self.lease.is_billed)
 
@@ -186,6 +204,7 @@ class Attempt:
         load = without_reservation(load)
         self.lease, self.nodes, self.learned = lease._state.grant.view, core.settings.urls, estimates
         self._cost = None if lease.degraded else self.terms.cost
+        self._choose_payer(self.lease)
         lane, has_cost = lease.lane if self.is_billed else None, self._cost is not None
         self.exchange = Exchange(
             self.request, self.resource, load, estimates, self.estimated, self.pays, lane, has_cost
@@ -204,8 +223,8 @@ class Attempt:
     def _finish(self, acquire: AcquireRequest, lease: LeaseView, ending: Ending) -> Feedback:
         """Returns the usage, the bill, the outcome and the headers for the release."""
         feedback = self._with_cost(self._usage(ending))
-        if self.exchange.response is not None:
-            feedback = replace(feedback, paid=proxies.paid_in(self.exchange.response.headers))
+        at_proxy = None if self.exchange.response is None else proxies.paid_in(self.exchange.response.headers)
+        feedback = replace(feedback, paid=self._paid if at_proxy is None else at_proxy)
         if self.terms.on_release:
             lease.observers.append(functools.partial(self._notify, acquire, lease, feedback))
         return feedback

@@ -67,8 +67,8 @@ def wrap(
     ``on_release``: a function that receives a :class:`ReleaseInfo` after each attempt's release. Its exceptions are logged.
 
     Both functions run in the context of their request, possibly in a background thread, and cannot be async. The headers
-    ``RateQueue-Lane``, ``RateQueue-Priority`` and ``RateQueue-Metadata`` of a request override these arguments, and do not reach
-    the provider.
+    ``RateQueue-Lane``, ``RateQueue-Priority`` and ``RateQueue-Metadata`` of a request apply to it, and do not reach the
+    provider. A header that contradicts ``lane`` or ``metadata`` raises :class:`ConfigurationError`.
 
     The lease is held until the response is read or closed. Token usage, rate-limit headers and retryable 429s are reported to
     the server. If the lease is billed, a chat stream asks for its usage, and the added chunk is hidden. A request raises the

@@ -41,16 +41,16 @@ def parse(found: Mapping[str, str]) -> Controls:
 
 
 def check_agreement(controls: Controls, lane: Any, metadata: Optional[Mapping[str, str]]) -> None:
-    """Raises :class:`ConfigurationError` if headers name another tenant than the lane and the metadata of ``options``."""
-    advice = "Name the tenant in only one of them."
+    """Raises :class:`ConfigurationError` if headers name another tenant than ``options``, ``wrap`` or ``install``."""
+    source, advice = "ratequeue.options, wrap or install", "Name the tenant in only one of them."
     if lane is not None and "lane" in controls and check_lane(lane) != check_lane(controls["lane"]):
         raise ConfigurationError(
-            f"ratequeue.options has the lane {lane!r}, but the header RateQueue-Lane has {controls['lane']!r}. {advice}"
+            f"{source} has the lane {lane!r}, but the header RateQueue-Lane has {controls['lane']!r}. {advice}"
         )
     for key, value in controls.get("metadata", {}).items():
         if (metadata or {}).get(key, value) != value:
             raise ConfigurationError(
-                f"ratequeue.options and the header RateQueue-Metadata have different values for {key!r}. {advice}"
+                f"the header RateQueue-Metadata and {source} have different values for {key!r}. {advice}"
             )
 
 

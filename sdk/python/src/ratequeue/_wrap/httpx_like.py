@@ -40,8 +40,11 @@ def has_streamed_prompt(policy: Policy, request: Any) -> bool:
 
 
 def is_repeatable(request: Any) -> bool:
-    """Returns True if the body is in memory, or is a form, which rewinds its files."""
-    return isinstance(request.stream, library(request).ByteStream) or hasattr(request.stream, "fields")
+    """Returns True if the body is in memory, or is a form that can rewind its files."""
+    if not hasattr(request.stream, "fields"):
+        return isinstance(request.stream, library(request).ByteStream)
+    files = (getattr(field, "file", b"") for field in request.stream.fields)
+    return all(isinstance(file, (str, bytes)) or getattr(file, "seekable", lambda: False)() for file in files)
 
 
 def changed(request: Any, changes: Optional[Changes]) -> Any:

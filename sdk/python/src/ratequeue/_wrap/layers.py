@@ -1,7 +1,7 @@
 """The limiting layers that the current request has passed.
 
 One request may pass a wrapped client, the hook of httpx and the hook of aiohttp. Only the first layer takes a lease of a given
-resource, and only the first lease with a spend or a ``cost`` is billed.
+resource, and only the first lease with a spend is billed. If none has one, the first with a ``cost`` is.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, NamedTuple, Optional
+from typing import Any, Callable, NamedTuple, Optional
 
 from .._core.responses import LeaseView
 from .controls import Controls
@@ -23,8 +23,13 @@ class Layer(NamedTuple):
     lease: Optional[LeaseView] = None
     nodes: Sequence[str] = ()
     """The URLs of the cluster that has granted the lease."""
-    pays: bool = False
-    """True if the lease is billed for money."""
+    on_paid: Optional[Callable[[list[str]], None]] = None
+    """Set if only a ``cost`` prices the lease. Takes the budgets of an inner lease that pays instead."""
+
+    @property
+    def pays(self) -> bool:
+        """True if the lease has a spend from prices. A ``cost`` alone may yield nothing."""
+        return self.lease is not None and self.lease.spend is not None
 
 
 handed: ContextVar[Optional[list[Any]]] = ContextVar("ratequeue_handed", default=None)

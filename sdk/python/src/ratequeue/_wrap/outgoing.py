@@ -1,9 +1,10 @@
 """The changes that one layer makes to a request, and the reasons to send it again under the same lease.
 
     RateQueue- headers   are removed. The proxy gets the tenant and the budgets that are already charged.
+    Tenant-Withheld      stands in for them while the origin may be a proxy that is not yet known.
     a chat stream        asks for its usage and for no compression, if its lease is billed.
 
-A request is sent again if the proxy turns out to need its tenant, and if the provider rejects the request for the usage. Each
+A request is sent again if the proxy asks for its tenant, and if the provider rejects the request for the usage. Each
 happens at most once. The application's own request object is never changed.
 """
 
@@ -23,7 +24,7 @@ from .signing import text
 
 class Changes(NamedTuple):
     own_headers: Mapping[str, str]
-    """Replace all ``RateQueue-`` headers."""
+    """Replace all ``RateQueue-`` headers, and ``Tenant-Withheld``."""
     body: Optional[bytes] = None
     stream_options: Optional[Mapping[str, Any]] = None
     """The member that ``body`` has gained."""
@@ -34,7 +35,7 @@ class Changes(NamedTuple):
         # The usage chunk cannot be hidden from an application that decompresses the body itself.
         added = {**self.own_headers, **({"accept-encoding": "identity"} if self.stream_options else {})}
         for name in list(given):
-            if text(name).lower().startswith("ratequeue-") or text(name).lower() in added:
+            if text(name).lower().startswith("ratequeue-") or text(name).lower() in (proxies.WITHHELD, *added):
                 changed.pop(name, None)
             elif self.body is not None and text(name).lower() == "content-length":
                 changed[name] = str(len(self.body))
@@ -66,21 +67,32 @@ class Outgoing:
 
     def _layer(self) -> layers.Layer:
         layer, attempt = layers.Layer(self._policy, self._terms.options, self._terms.controls), self.attempt
-        return layer if attempt is None else layer._replace(lease=attempt.lease, nodes=attempt.nodes, pays=attempt.pays)
+        if attempt is None:
+            return layer
+        return layer._replace(lease=attempt.lease, nodes=attempt.nodes, on_paid=attempt.on_paid)
 
     def sending(self) -> AbstractContextManager[None]:
         """Tells the inner layers that this one has been applied, and which lease it took."""
         return layers.inside([*layers.outer(), self._layer()])
 
-    def changes(self) -> Optional[Changes]:
+    def changes(self, is_repeatable: bool) -> Optional[Changes]:
         """Returns the changes for the next transmission, or None if there are none."""
         self._names_tenant = self._names_tenant or proxies.is_known(self._url)
-        own = self._headers_for_proxy() if self._names_tenant else {}
+        own = self._headers_for_proxy() if self._names_tenant else self._marker(is_repeatable)
         options = self._stream_options()
         self._asks_for_usage = options is not None
         if options is not None and self.attempt is not None:
             return Changes(own, stream_usage.body_with(self.attempt.request, options), options)
-        return Changes(own) if own or self.found else None
+        return Changes(own) if own or self.found or self._is_marked else None
+
+    @property
+    def _is_marked(self) -> bool:
+        """True if an outer layer has withheld its headers."""
+        return proxies.WITHHELD in self._headers
+
+    def _marker(self, is_repeatable: bool) -> dict[str, str]:
+        withholds = self._is_marked or (is_repeatable and proxies.may_be_proxy(self._url) and self._could_name_tenant)
+        return {proxies.WITHHELD: "1"} if withholds else {}
 
     def _headers_for_proxy(self) -> dict[str, str]:
         stack = [*layers.outer(), self._layer()]
@@ -102,8 +114,11 @@ class Outgoing:
 
     @property
     def _could_name_tenant(self) -> bool:
+        if self._names_tenant:
+            return False
         options = self._terms.options
-        return not self._names_tenant and (options["lane"] is not None or bool(options.get("metadata")))
+        is_named = options["lane"] is not None or options.get("priority") is not None or bool(options.get("metadata"))
+        return is_named or self._is_marked or any(layer.pays for layer in (*layers.outer(), self._layer()))
 
     def error_bytes(self, status: int) -> int:
         """Returns how many bytes of the response's body :meth:`repeats` needs."""

@@ -156,8 +156,7 @@ class Policy:
         # An outer layer has removed the application's headers. For the proxy, it has added its own.
         named = outer[-1].controls if outer and (not found or proxies.is_known(url)) else controls.parse(found)
         if named:
-            lane = None if block.get("lane") is None else options["lane"]
-            controls.check_agreement(named, lane, block.get("metadata"))
+            controls.check_agreement(named, options["lane"], options.get("metadata"))
             options = context.merged(options, named)
         if outer:
             inherited = outer[-1].options

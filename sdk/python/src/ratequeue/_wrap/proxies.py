@@ -11,6 +11,8 @@ from .._providers.profiles import parse
 
 ORIGINS_MAX = 1024
 PAID = "ratequeue-paid"
+WITHHELD = "tenant-withheld"
+"""Makes a proxy that is not yet known ask for the ``RateQueue-`` headers. It tells a provider nothing."""
 
 _origins: dict[object, None] = {}
 """Only atomic dict operations are used, so there is no lock."""
@@ -18,6 +20,11 @@ _origins: dict[object, None] = {}
 
 def is_known(url: str) -> bool:
     return bool(_origins) and _origin(url) in _origins
+
+
+def may_be_proxy(url: str) -> bool:
+    """The proxy itself serves only plain HTTP, and providers do not."""
+    return url[:5].lower() == "http:"
 
 
 def has_responded(headers: Mapping[str, str]) -> bool:
@@ -32,7 +39,7 @@ def remember(url: str) -> None:
 
 
 def lacks_tenant(status: int, headers: Mapping[str, str]) -> bool:
-    """Returns True if the proxy has rejected a request for its missing lane or metadata."""
+    """Returns True if the proxy asks for a request's lane or metadata."""
     return status == 400 and "ratequeue-missing" in headers
 
 

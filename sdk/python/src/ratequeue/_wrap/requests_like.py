@@ -151,7 +151,7 @@ def _transmit(
     """Returns the response that counts, which refers to the application's unchanged request."""
     while True:
         changed = request
-        if (changes := outgoing.changes()) is not None:
+        if (changes := outgoing.changes(is_repeatable(request.body))) is not None:
             changed = shallow_copy(request)
             changed.headers = changes.headers(request.headers)
             changed.body = request.body if changes.body is None else changes.body

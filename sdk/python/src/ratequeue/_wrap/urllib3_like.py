@@ -149,7 +149,7 @@ class _Call:
     def _transmit(self, outgoing: Outgoing, held: Optional[Held]) -> tuple[Any, bytes]:
         """Returns the response that counts, and the start of its body if that has been taken out of it."""
         while True:
-            changes, edits = dict(self._changes), outgoing.changes()
+            changes, edits = dict(self._changes), outgoing.changes(is_repeatable(self._body))
             self._retries.undo = edits and functools.partial(_original, outgoing.found, self._body, edits.body)
             if edits is not None:
                 changes["headers"] = edits.headers(self._headers)
