@@ -94,7 +94,8 @@ def test_credit_is_spent_exactly_and_survives_a_top_up_and_a_restart(ratequeue_n
 
     with client.acquire("prepaid/gpt-4o", {"input": 1_000_000}, lane="globex") as lease:
         lease.report({"input": 4_000_000})
-    client.resources.patch("credit:globex", {"limits": {"balance": {"burst": 6_000_000}}})
+    # That has cost ten dollars, which a top-up pays first.
+    client.resources.patch("credit:globex", {"limits": {"balance": {"burst": 11_000_000}}})
     assert client.resources.usage("credit:globex")["limits"]["balance"]["remaining"] == pytest.approx(1_000_000, abs=1)
 
 
