@@ -16,7 +16,7 @@ class Release:
         self.openapi = json.loads((directory / "openapi.json").read_text())
 
     def as_shown(self, recorded):
-        """Returns recorded JSON as it reads today: a budget from before level 10 shows the fallback that it always had."""
+        """Returns recorded JSON as it reads today: a budget from before level 10 shows its fallback."""
         if RECORDED.index(self.name) > RECORDED.index("0.7.0"):
             return recorded
         return json.loads(re.sub(r"\{(lane|metadata\.\w+)\}", r"{\1=default}", json.dumps(recorded)))
