@@ -13,8 +13,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from decimal import Decimal
 
-from calls import Json
 from endings import FEE, PRICES, USUAL_OUTPUT, Attempt, Request
+from instructions import Json
 from ledger import STORED_FACTOR
 
 COLUMNS = ("leases", "estimated", "spend", "estimated_spend")

@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import Any
 
 import aiohttp
-from calls import Json
+from instructions import Json
 from workers import DEADLINE_S
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Literal
 
-from calls import Call, Json, Progress, Route
+from instructions import Call, Json, Progress, Route
 from ratequeue import presets
 from workers import WORKERS
 

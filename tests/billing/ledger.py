@@ -4,8 +4,8 @@ import asyncio
 import json
 from decimal import Decimal
 
-from calls import Json
 from endings import POOL, PRICES, UNLIMITED, Attempt, Reply, Request
+from instructions import Json
 from mock_provider import STREAM_CHUNKS, Connection, provider_of
 from provider_mock.account import Account, Admission
 from provider_mock.replies import REPLIES

@@ -9,8 +9,8 @@ from collections.abc import Iterable
 
 import charges
 import net
-from calls import Route
 from endings import POOL, PRICES, SLOTS, STREAM_ENDINGS, TENANTS, UNLIMITED, Request, budget, resource
+from instructions import Route
 from rounds import Run
 
 PARTITIONS = ("no partition", "far region", "own region", "link")

@@ -8,7 +8,7 @@ from typing import Any
 
 import httpx
 import ratequeue
-from calls import Json
+from instructions import Json
 
 
 def options(call: Json) -> Any:

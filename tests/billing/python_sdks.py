@@ -1,4 +1,4 @@
-"""The SDK clients of a Python worker, for each route of calls.py. They are all blocking, or all async."""
+"""The SDK clients of a Python worker, for each route of instructions.py. They are all blocking, or all async."""
 
 import json
 import threading
@@ -12,7 +12,7 @@ import httpx
 import openai
 import ratequeue
 import ratequeue.aio
-from calls import Json
+from instructions import Json
 
 ENDPOINTS = {
     "chat": "chat.completions",

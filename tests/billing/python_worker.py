@@ -21,7 +21,7 @@ from typing import Any
 
 import python_naming
 import ratequeue
-from calls import Json
+from instructions import Json
 from python_sdks import Sdks
 
 OPEN_FILES = 192

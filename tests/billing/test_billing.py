@@ -6,7 +6,7 @@ request that is billed too much cannot hide another that is billed too little.
 
     endings.py      the resources, and the endings that a request can draw
     ledger.py       the mock provider, which plays each ending and records what it served
-    calls.py        the instructions for a worker
+    instructions.py what a worker is told, and reports
     workers.py      the worker processes: python_worker.py and sdk/typescript/test/billing-worker.ts
     cluster_api.py  the test's own requests to the cluster
     rounds.py       one round of requests for each fault

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from calls import Progress
+from instructions import Progress
 from ratequeue.testing import find_binary
 
 WORKERS = ("blocking", "asyncio", "typescript", "proxy")

@@ -3,7 +3,7 @@
 import json
 from dataclasses import dataclass, field
 
-from calls import Json
+from instructions import Json
 
 CHUNKS = 4
 

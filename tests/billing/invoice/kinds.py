@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field, replace
 
-from calls import Json, Naming, Route
+from instructions import Json, Naming, Route
 from workers import WORKERS
 
 from invoice.price_list import PRICE_LIST

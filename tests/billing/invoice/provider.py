@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 from aiohttp import web
-from calls import Json
+from instructions import Json
 
 from invoice import formats
 from invoice.formats import CHUNKS, Generation, Reply, Usage

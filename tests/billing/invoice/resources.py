@@ -12,7 +12,7 @@ unpriced  Neither prices nor budgets
 
 from decimal import Decimal
 
-from calls import Json
+from instructions import Json
 from ratequeue import presets
 
 from invoice.price_list import PRICE_LIST

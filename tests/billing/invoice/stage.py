@@ -8,9 +8,9 @@ from dataclasses import asdict, dataclass, field, replace
 from decimal import Decimal
 from pathlib import Path
 
-from calls import Call, Progress
 from cluster_api import ClusterApi
 from endings import budget
+from instructions import Call, Progress
 from workers import DEADLINE_S, Setup, Worker
 
 from invoice import resources
