@@ -111,7 +111,8 @@ impl State {
         let is_waived = is_waived(lease, report, level) || report.is_unused(lease);
         let is_extend = kind == ReportKind::Running && lease.is_held();
         let BillDetails { spend, paid, .. } = report.details();
-        if spend.is_some() {
+        // A lease that has expired without a bill is in no row, and its retained size is fixed.
+        if spend.is_some() && lease.is_held() {
             lease.bill.get_or_insert_default();
         }
         let Some(bill) = &mut lease.bill else { return Ok(false) };
