@@ -1,5 +1,6 @@
 /**
- * A worker of the billing tests. tests/billing/workers.py describes its input and output, and calls.py a call.
+ * A worker of the billing tests. tests/billing/workers.py describes its input and output, and
+ * instructions.py a call.
  *
  * Usage: node [--expose-gc] billing-worker.js PROVIDER_URL [NODE_URLS]
  * With --expose-gc it collects garbage every three seconds.
