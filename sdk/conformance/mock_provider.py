@@ -41,9 +41,12 @@ from provider_mock.settings import Json, Settings
 STREAM_CHUNKS = 4
 ENDPOINTS = {
     "/chat/completions": "openai",
+    "/fim/completions": "openai",
+    "/agents/completions": "openai",
     "/responses": "responses",
     "/embeddings": "embeddings",
     "/messages": "anthropic",
+    "awPredict": "anthropic",
     "enerateContent": "gemini",
 }
 EMPTY_LIST = {"object": "list", "data": []}

@@ -73,10 +73,13 @@ def limit_headers(account: Account, provider: str, stream: bool) -> Json:
 
 
 def rejection_reply(account: Account, provider: str, rejection: Rejection) -> tuple[Json, Json]:
-    """Return the headers and the body of a 429 or a 529."""
+    """Return the headers and the body of a 429, a 503 or a 529."""
     retry_after = {"retry-after": math.ceil(rejection.delay_s)} if rejection.delay_s else {}
     if rejection.status == 529:
         return retry_after, {"type": "error", "error": {"type": "overloaded_error", "message": "Overloaded"}}
+    if rejection.status == 503:
+        details = {"code": 503, "status": "UNAVAILABLE"} if provider == "gemini" else {"type": "server_error"}
+        return retry_after, {"error": {"message": "The service is unavailable", **details}}
     message = "Request too large for this account" if rejection.oversized else "Rate limit reached"
     if provider == "gemini":
         return {}, gemini_error(account, rejection, message)

@@ -63,7 +63,10 @@ class Settings:
     reject_fraction: float = 0
     """Fraction of the requests that are rejected at random, whatever their rate. These rejections are "strays"."""
     stray_status: int = 429
-    """429, or 529 for Anthropic's overloaded_error, which has no rate-limit headers."""
+    """429, 503, or 529 for Anthropic's overloaded_error. The last two have no rate-limit headers.
+
+    For an outage from the first request until ten seconds later, add reject_fraction=1 and strays_s=[0, 10].
+    """
     stray_delay_s: int = 0
     """The Retry-After of a stray, or 0 to send none."""
     strays_s: list[float] | None = None
@@ -110,7 +113,7 @@ class Settings:
             raise ValueError(f"unknown algorithm {self.algorithm!r}")
         if self.counts not in (None, "larger", "sum", "prompt", "usage"):
             raise ValueError(f"unknown counts {self.counts!r}")
-        if self.stray_status not in (429, 529):
-            raise ValueError(f"stray_status must be 429 or 529, not {self.stray_status!r}")
+        if self.stray_status not in (429, 503, 529):
+            raise ValueError(f"stray_status must be 429, 503 or 529, not {self.stray_status!r}")
         if self.keeps:
             self.counts = "sum"

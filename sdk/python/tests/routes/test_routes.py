@@ -2,9 +2,11 @@
 
 A route that ``providers.json`` does not know reserves no tokens, so a batch of its requests passes every token limit and
 budget. When this test fails, add the route to ``generate`` or ``embed`` there, or to ``WITHOUT_PROMPT`` with the reason.
+If it makes a model work and need not name that model, also add it to ``starts``.
 """
 
 import ast
+import functools
 import importlib.util
 import re
 from pathlib import Path
@@ -74,8 +76,10 @@ def posted_paths(function):
             yield from (text_of(each) for path in paths for each in ast.walk(path) if isinstance(each, ast.Constant))
 
 
-def routes_with_model(package):
-    routes = set()
+@functools.cache
+def posted_routes(package):
+    """Returns all POST routes of an SDK, and those that take a model."""
+    routes, routes_with_model = set(), set()
     for file in Path(importlib.util.find_spec(package).origin).parent.rglob("*.py"):
         source = file.read_text()
         if "tests" in file.parts[-4:] or not re.search(r"""_post\(|["'](post|POST)["']""", source):
@@ -85,8 +89,12 @@ def routes_with_model(package):
         with_model = {
             each.name for each in functions if any(getattr(n, "arg", "") == "model" for n in ast.walk(each.args))
         }
-        routes.update(path for each in functions if each.name in with_model for path in posted_paths(each) if path)
-    return {route for route in routes if re.search("[a-z]", route)}
+        for function in functions:
+            paths = {path for path in posted_paths(function) if path and re.search("[a-z]", path)}
+            routes |= paths
+            if function.name in with_model:
+                routes_with_model |= paths
+    return routes, routes_with_model
 
 
 def has_prompt(provider, route):
@@ -96,7 +104,15 @@ def has_prompt(provider, route):
 
 @pytest.mark.parametrize("provider", SDKS)
 def test_each_route_with_a_model_is_classified(provider):
-    routes = routes_with_model(SDKS[provider])
+    _, routes = posted_routes(SDKS[provider])
     assert routes >= KNOWN[provider]
     exempt = {route for group in WITHOUT_PROMPT[provider].values() for route in group.split()}
     assert sorted(route for route in routes - exempt if not has_prompt(provider, route)) == []
+
+
+@pytest.mark.parametrize("provider", SDKS)
+def test_each_endpoint_that_starts_work_is_a_route(provider):
+    """After an SDK has renamed such a route, its requests would be sent without a lease."""
+    routes, _ = posted_routes(SDKS[provider])
+    endings = profiles.data()["formats"][provider]["starts"]
+    assert [ending for ending in endings if not any(f"/{route}".endswith(ending) for route in routes)] == []
