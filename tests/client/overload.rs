@@ -198,7 +198,14 @@ async fn play(case: Value) {
         Ok(held) => held.release_with(&Report::default()).await.map(|_| "held").unwrap(),
         Err(ClientError::Unavailable(_)) if is_allow => "degraded",
         Err(ClientError::Unavailable(_)) => "unavailable",
-        Err(error) if error.code() == Some(ErrorCode::TooManyRequests) => "rejected",
+        Err(error)
+            if matches!(
+                error.code(),
+                Some(ErrorCode::TooManyRequests | ErrorCode::LimitExceeded)
+            ) =>
+        {
+            "rejected"
+        }
         Err(error) => panic!("{}: {error}", case["name"]),
     };
     // Only a program's own outage mode skips the nodes.

@@ -140,6 +140,16 @@ impl Acquisition {
         }
     }
 
+    fn give_up_in_background(&mut self) {
+        if self.pending == Pending::Nothing {
+            return;
+        }
+        let (target, pending) = (self.target.clone(), std::mem::take(&mut self.pending));
+        // There is no caller to report to.
+        let task = async move { target.warn_if_rejected(&target.give_up(&pending).await) };
+        self.target.client.background.spawn(task);
+    }
+
     /// Like [`Acquisition::hold`], and cleans up on failure.
     pub(super) async fn hold_or_give_up(mut self) -> Result<Held, ClientError> {
         let held = self.hold(|_| {}).await;
@@ -204,7 +214,7 @@ impl Acquisition {
 
     /// Pauses after a rejection by earmarks, or fails if the wait is over.
     async fn outwait(&mut self, rejection: &Problem) -> Result<(), ClientError> {
-        self.pending = Pending::Nothing;
+        self.give_up_in_background();
         let waited = self.timer.patience.began.elapsed();
         let left = self.timer.patience.wait_unqueued().saturating_sub(waited);
         if left.is_zero() {
@@ -358,7 +368,11 @@ impl Acquisition {
         let pause = match self.retries.record(client, &call, url, failure) {
             Ok(pause) => pause,
             Err(error) => {
-                if error.is_end_of_acquire() && !(is_queued && error.is_expiry()) {
+                // A rejection is not retained, so a node may still grant an earlier attempt.
+                let may_be_late = self.pending == Pending::Unknown
+                    && !self.target.unused.is_shared
+                    && !error.is_end_of_lease();
+                if error.is_end_of_acquire() && !may_be_late && !(is_queued && error.is_expiry()) {
                     let expired = self.target.expired(&error).map(Box::new);
                     self.pending = expired.map_or(Pending::Nothing, Pending::Lease);
                 }
@@ -431,13 +445,7 @@ impl Acquisition {
 
 impl Drop for Acquisition {
     fn drop(&mut self) {
-        if self.pending == Pending::Nothing {
-            return;
-        }
-        let (target, pending) = (self.target.clone(), std::mem::take(&mut self.pending));
-        // There is no caller to report to.
-        let task = async move { target.warn_if_rejected(&target.give_up(&pending).await) };
-        self.target.client.background.spawn(task);
+        self.give_up_in_background();
     }
 }
 

@@ -404,6 +404,8 @@ export class Acquisition {
   }
 
   #forget(error?: RateQueueError): void {
+    // A rejection is not retained, so a node may still grant an earlier attempt.
+    if (error && !(error instanceof LeaseLost) && !this.#lease && !this.#hasGivenKey) return;
     // A grant that expired on its way here stays billed until it is released as unused.
     const hasExpired = error instanceof LeaseLost && error.state === "expired";
     if (!hasExpired || this.#hasGivenKey) this.#lease = undefined;

@@ -58,6 +58,9 @@ class Attempt:
     def end(self, request: AcquireRequest, error: RateQueueError) -> None:
         """Records that the server has no lease for the acquire. A grant that has expired stays billed until it is abandoned."""
         if not request.has_given_key:
+            # A rejection is not retained, so a node may still grant an earlier attempt.
+            if self.outcome_unknown and self.lease_id is None and not isinstance(error, LeaseLost):
+                return
             self.lease_id = self.lease_id or error._expired_lease
         if not (self.lease_id and isinstance(error, LeaseLost) and error.state == "expired"):
             self.clear()
