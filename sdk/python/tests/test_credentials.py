@@ -49,6 +49,12 @@ def test_a_rotated_key_file_is_read_again(auth_node: AuthNode, tmp_path: Path) -
         asyncio.run(acquire_in_a_batch())
 
 
+def test_an_empty_key_file_is_named(tmp_path: Path) -> None:
+    (tmp_path / "key").write_text("\n")
+    with pytest.raises(ratequeue.ConfigurationError, match=r"the file .*key is empty"):
+        ratequeue.Client(api_key=f"@{tmp_path / 'key'}")
+
+
 def test_a_replaced_ca_file_is_read_again(tls_node: TlsNode, tmp_path: Path) -> None:
     ca = Path(shutil.copy(tls_node.other_ca, tmp_path))
     with ratequeue.Client(tls_node.url, ca=ca) as client:

@@ -100,3 +100,10 @@ def test_only_a_load_that_is_a_number_is_replaced(
             http.request(method, "http://127.0.0.1:1/v1/models/m:embedContent", json={})
     sent = {seen.key: seen.body.get("load", 1) for seen in gate.seen if seen.action == "acquire"}
     assert list(sent.values()) == loads
+
+
+def test_an_ended_lease_gives_its_advice_once(client: ratequeue.Client, make: Make) -> None:
+    name = make()
+    client.acquire(name, idempotency_key=name).open().release()
+    with pytest.raises(ratequeue.LeaseLost, match=r"has ended\. Omit idempotency_key"):
+        client.acquire(name, idempotency_key=name).open()

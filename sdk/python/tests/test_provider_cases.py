@@ -9,6 +9,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import httpx
 import pytest
 from langchain_core.messages import AIMessage
 
@@ -20,6 +21,8 @@ from ratequeue._providers import caps, maximum, profiles, response, stream_usage
 from ratequeue._providers.estimates import Estimates
 from ratequeue._providers.exchange import Ending, Exchange
 from ratequeue._providers.request import ProviderRequest
+from ratequeue._wrap import routes, sdk_errors
+from ratequeue._wrap.policy import Policy
 
 SHARED = Path(__file__).parents[2] / "conformance"
 CASES = json.loads((SHARED / "provider_cases.json").read_text(encoding="utf-8"))
@@ -67,22 +70,76 @@ def feedback_of(case: Any, headers: dict[str, str], chunks: list[bytes], ending:
     return early.merged(exchange.finish(ending))
 
 
+def check_outcome(feedback: Feedback, case: Any) -> None:
+    sent = feedback.fields()
+    assert (sent["outcome"], sent.get("overloaded", False)) == (feedback.outcome, case.get("overloaded", False)), case
+
+
 @pytest.mark.parametrize("name", ["providers.json", "presets.json"])
 def test_the_package_has_a_copy_of_the_shared_data(name: str) -> None:
     assert profiles.data(name) == json.loads((SHARED / name).read_text()), f"copy {name} to src/ratequeue/_providers"
 
 
+def attempt_of(policy: Policy, case: Any) -> Any:
+    headers = {"user-agent": case.get("user_agent", "")}
+    request = httpx.Request(case.get("method", "POST"), case["url"], headers=headers, content=case.get("body", "{}"))
+    return policy.plan(request, request.method, case["url"], request.content).attempt
+
+
+def policy_of(resource: Any) -> Policy:
+    return Policy("wrap", resource, None, None, None, {}, None, None)
+
+
 @cases("detect")
 def test_detection(case: Any) -> None:
-    assert profiles.detect(case["url"]) == case["provider"]
+    assert policy_of("r").provider(case["url"], case.get("user_agent", "")) == case["provider"]
     assert profiles.detect(case["url"], "detect_for_tokens") == case.get("for_tokens", "http")
+
+
+@cases("models")
+def test_a_request_that_generates_has_a_model(case: Any) -> None:
+    attempt, seen = attempt_of(policy_of("{model}"), case), []
+    assert (attempt and attempt.resource) == case["model"]
+    assert attempt_of(policy_of(lambda _, model: seen.append(model)), case) is None
+    assert seen == [case["model"]]
+
+
+@cases("token_limits")
+def test_a_load_of_one_is_not_counted_against_tokens(case: Any) -> None:
+    attempt = attempt_of(policy_of(case["resource"]), case)
+    must_switch = attempt.may_meet_token_limit and attempt.meets_token_limit({"limits": case["limits"]})
+    if case["provider"] is None:
+        assert must_switch
+        with pytest.raises(ratequeue.ConfigurationError, match="provider="):
+            attempt.switch_to_tokens()
+        return
+    if must_switch:
+        attempt.switch_to_tokens()
+    assert attempt.request.profile is profiles.named(case["provider"])
+
+
+@cases("install")
+def test_the_entry_of_a_url(case: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in (name for site in profiles.data()["sites"] for name in site["variables"]):
+        monkeypatch.delenv(name, raising=False)
+    with ratequeue.install(case["table"]):
+        for name, value in case.get("env", {}).items():
+            monkeypatch.setenv(name, value)
+        policy = routes.find(case["url"])
+    assert (policy and attempt_of(policy, case).resource) == case["entry"]
+    assert policy is None or policy.provider(case["url"]) == case["provider"]
+
+
+@cases("final_delays")
+def test_a_final_response_asks_for_no_long_sleep(case: Any) -> None:
+    assert sdk_errors.delay_headers(case["delay_ms"] and case["delay_ms"] / 1000) == case["headers"]
 
 
 @cases("requests")
 def test_load_and_model(case: Any) -> None:
     request = request_of(case, expanded(case["body"]))
     assert load_of(request, Estimates()) == case["load"]
-    assert (request.model_or_stand_in or (None, False)) == (case["model"], case.get("model_optional", False))
+    assert request.model == case["model"]
 
 
 @cases("usage")
@@ -98,6 +155,7 @@ def test_usage_in_a_stream(case: Any) -> None:
         feedback = feedback_of(case, STREAM, chunks, "eof" if case["eof"] else "closed")
         assert (feedback.used or {}, feedback.outcome) == (case["used"], case["outcome"])
         assert feedback.retry_after_ms == case.get("retry_after_ms")
+        check_outcome(feedback, case)
 
 
 @cases("responses")
@@ -105,6 +163,7 @@ def test_feedback(case: Any) -> None:
     feedback = feedback_of(case, case["headers"], [expanded(case["body"])])
     assert (feedback.outcome, feedback.retry_after_ms) == (case["outcome"], case["retry_after_ms"])
     assert feedback.observed == case["observed"]
+    check_outcome(feedback, case)
 
 
 @cases("caps")
@@ -146,6 +205,7 @@ def played(case: Any, lease: str) -> Iterator[tuple[Any, Feedback]]:
         assert (exchange.early() or Feedback()).used == step.get("early"), step
         feedback = exchange.finish("broken" if ending == "no_response" else ending)
         assert feedback.outcome == step.get("outcome", "ok"), step
+        check_outcome(feedback, step)
         assert "used" not in step or (feedback.used or {}) == step["used"], step
         assert feedback.counted == step.get("counted"), step
         assert feedback.counted_window_ms == step.get("counted_window_ms"), step
@@ -182,6 +242,7 @@ def test_only_a_priced_lease_has_a_bill(case: Any) -> None:
         feedback = exchange.finish("broken" if ending == "no_response" else ending)
         if priced:
             check_bill(feedback, case)
+            check_outcome(feedback, case)
             assert feedback.used == case.get("used", feedback.used)
         else:
             assert (feedback.billed, feedback.estimated_part, feedback.spend) == (None, None, None)

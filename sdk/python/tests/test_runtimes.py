@@ -179,6 +179,12 @@ def test_gevent_can_patch_after_the_client_exists(tls_node: TlsNode, before: str
     assert (done.stdout, done.stderr) == ("4\n", "")
 
 
+def test_a_process_that_gevent_has_patched_exits_quietly() -> None:
+    program = "from gevent import monkey; monkey.patch_all(); import ratequeue"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
 APP = """
 import time, ratequeue
 client = ratequeue.Client()

@@ -346,6 +346,15 @@ def test_a_call_fails_after_its_retry_timeout_if_no_placement_works():
     assert 19 < played.now - 1000 < 21
 
 
+@pytest.mark.parametrize("timeout", [0, None])
+def test_a_call_that_has_left_out_the_placements_that_work_times_out(timeout):
+    played = split_core(lambda send: answer(send, NO_QUORUM))
+    request = wire.acquire_request(wire.Members(["eu"], ["us"]), 1, timeout, 5, None, None, None)
+    with pytest.raises(ratequeue.Rejected if timeout == 0 else ratequeue.WaitTimeout) as raised:
+        played.run(acquiring.acquire(played.core, request, Attempt(), None))
+    assert raised.value.code == "placement-down"
+
+
 def test_the_memory_is_bounded():
     known = placements.Placements()
     known.record(["first"], "eu")

@@ -1,33 +1,23 @@
-"""A program that is not limited as its author thinks gets one logged warning, and keeps its behavior."""
+"""An acquire that limits nothing, because it is never entered, fails where it can, and otherwise warns."""
 
 import asyncio
 import contextlib
 import gc
 import inspect
-import re
 import warnings
 from unittest import mock
 
-import httpx
 import pytest
 
 import ratequeue
 import ratequeue.aio
 
-OK = httpx.MockTransport(lambda _: httpx.Response(200))
 
-
-def test_a_subdomain_of_an_installed_host_is_not_limited_and_warns_once(client, make, caplog):
-    name, http = make(), httpx.Client(transport=OK)
-    with http, ratequeue.install({"https://api.test": name, "https://us.api.test/v1": name}, client=client, timeout=0):
-        for host in ("api.test", "us.api.test", "notapi.test", "test"):
-            http.get(f"https://{host}/")
-        ratequeue.wrap(http, make(), client=client).get("https://wrapped.api.test/")
-        assert caplog.messages == []
-        with client.acquire(name):
-            for host in ("eu.api.test", "EU.api.test.", "mtls.api.test"):
-                assert http.get(f"https://{host}/v1").status_code == 200
-    assert re.findall(r"requests to (\S+) are not limited", caplog.text) == ["eu.api.test", "mtls.api.test"]
+@pytest.mark.parametrize("owner", [ratequeue, ratequeue.aio])
+def test_an_acquire_has_no_truth_value(owner):
+    for function in (owner.try_acquire, owner.acquire):
+        with pytest.raises(TypeError, match="as lease"):
+            bool(function("r"))
 
 
 def test_only_the_warning_of_try_acquire_advises_a_test_for_none():

@@ -129,7 +129,9 @@ def with_proxy(case, node_url, resource, upstream):
 
         def send():
             response = send_httpx(http, case, url, stack)
-            return PROXY_ERRORS[response.status_code] if "ratequeue-error" in response.headers else response.status_code
+            if "ratequeue-error" not in response.headers:
+                return response.status_code
+            return "needs-provider" if b"--provider" in case["text"] else PROXY_ERRORS[response.status_code]
 
         yield send, lambda name: None
         process.stop()
@@ -155,6 +157,8 @@ def result_of(send):
         for name, kinds in ERRORS.items():
             if isinstance(error, kinds):
                 return name
+        if isinstance(error, ratequeue.ConfigurationError) and "provider" in str(error):
+            return "needs-provider"
         raise
 
 

@@ -35,6 +35,10 @@ _TEST_FOR_NONE = (
     ". The block also runs without a lease, "
     "so write `with try_acquire(...) as lease:`, and do the work under `if lease is not None:`"
 )
+_NO_TRUTH_VALUE = (
+    "the result of acquire() or try_acquire() is no lease, so it cannot be tested: "
+    "write `with try_acquire(...) as lease:`, or call .open(), and test whether the lease is None"
+)
 _last_failure = [object()]
 """Replaced whenever an acquire of this process ends without a lease."""
 
@@ -84,6 +88,10 @@ class BaseAcquire(Generic[R, L]):
             if name == "open":
                 self._is_unused = False
             return object.__getattribute__(self, name)
+
+    def __bool__(self) -> bool:
+        self._is_unused = False
+        raise TypeError(_NO_TRUTH_VALUE)
 
     def __del__(self) -> None:
         # After a failure of another acquire, as in an ExitStack, the program is right to skip this one.

@@ -232,8 +232,9 @@ def _split(usage: Any, generates: bool) -> dict[str, int]:
 
 @functools.cache
 def _text_paths() -> frozenset[str]:
-    # The objects of other SDKs repeat their text as the attribute ``text``, which is the path of Cohere's events.
-    return frozenset(path for each in data()["formats"].values() for path in each["stream_text"]) - {"text"}
+    # The objects of other SDKs repeat their whole text at these paths of Cohere's and Mistral's events.
+    repeated = {"text", "content", "content.text", "arguments"}
+    return frozenset(path for each in data()["formats"].values() for path in each["stream_text"]) - repeated
 
 
 @functools.cache

@@ -83,7 +83,7 @@ class LeaseState(Generic[E]):
         self.handle: Optional[weakref.ref[Any]] = None
         self._ending: Ending = "closed"
         self._release: Optional[Release] = None
-        self._has_recovered = False
+        self._has_recovered = self._has_succeeded = False
         self._pid = os.getpid()
         self._extends: list[object] = []
         self._latest_extend: Optional[object] = None
@@ -203,7 +203,9 @@ class LeaseState(Generic[E]):
             grant.free()
 
     def note_outcome(self, outcome: Optional[Outcome]) -> None:
-        """Tracks whether a request has succeeded since the provider last throttled the lease."""
+        """Tracks whether a request has succeeded since the provider last throttled the lease, or failed."""
+        if outcome is not None:
+            self._has_succeeded = outcome == "ok"
         if self.released or self.inherited or not self.grant.view.is_billed:
             return
         with self._lock:
@@ -233,7 +235,9 @@ class LeaseState(Generic[E]):
             except Exception:
                 log.exception("cannot read the usage of lease %s, so its load stays charged", self.id)
         if self._has_recovered:
-            feedback = replace(feedback, outcome="ok", retry_after_ms=None, recovered=True)
+            feedback = replace(feedback, outcome="ok", retry_after_ms=None, states_ok=True)
+        elif self._has_succeeded:
+            feedback = replace(feedback, states_ok=True)
         if self.usage_missing and self._deferred.used is None:
             message = "report_from found no usage in the response, so the full load stays charged on %s"
             if self.grant.view.spend is not None and feedback.billed is None:
@@ -495,7 +499,8 @@ class BaseLease(Generic[E]):
         """Reports how the provider responded. Returns at once, and may be called from any thread.
 
         ``outcome``: ``"throttled"`` pauses the resource for all clients, for ``retry_after`` seconds if given; ``"failed"`` is
-        only counted. ``observed``: the units that the provider has left, by limit name, as a number or as an
+        only counted; ``"ok"`` goes with the release, and lets an open quota rise.
+        ``observed``: the units that the provider has left, by limit name, as a number or as an
         :class:`~ratequeue.Observation`. ``used``: the usage so far; any excess over the load is debited.
 
         A throttled lease without output costs its budgets nothing. If a retry under the same lease succeeds, pass

@@ -3,9 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Optional
+from typing import TYPE_CHECKING, Any, Optional, TypedDict
 
 from ._remaining import LimitStatus, parse
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+class ErrorFields(TypedDict, total=False):
+    """The keyword arguments that every error takes. :class:`RateQueueError` describes them."""
+
+    code: Optional[str]
+    status: Optional[int]
+    request_id: Optional[str]
+    budget: Optional[str]
+    field: Optional[str]
 
 
 class RateQueueError(Exception):
@@ -15,10 +28,9 @@ class RateQueueError(Exception):
     HTTP status, and ``request_id`` the idempotency key of the request. ``budget`` is the name of the budget that failed an
     acquire, or None. If it is set, the error describes that budget and not the resource. ``field`` is the field
     of the request that the server rejected, such as ``"load"`` or a path in a definition, or None.
-    """
 
-    budget: Optional[str] = None
-    field: Optional[str] = None
+    Every attribute of an error is also a keyword argument, so a test can raise ``Rejected("over", budget="tenant:acme")``.
+    """
 
     def __init__(
         self,
@@ -27,11 +39,15 @@ class RateQueueError(Exception):
         code: Optional[str] = None,
         status: Optional[int] = None,
         request_id: Optional[str] = None,
+        budget: Optional[str] = None,
+        field: Optional[str] = None,
     ) -> None:
         super().__init__(message)
         self.code = code
         self.status = status
         self.request_id = request_id
+        self.budget = budget
+        self.field = field
         # True if an earlier attempt of the same request may have taken effect.
         self._outcome_unknown = False
         # The id of the lease, if an acquire failed because its lease has expired.
@@ -47,21 +63,21 @@ class _Blocked(RateQueueError):
         *,
         retry_after: Optional[float] = None,
         violated: Sequence[str] = (),
-        code: Optional[str] = None,
-        status: Optional[int] = None,
-        request_id: Optional[str] = None,
+        limits: Optional[Mapping[str, LimitStatus]] = None,
+        **fields: Unpack[ErrorFields],
     ) -> None:
-        super().__init__(message, code=code, status=status, request_id=request_id)
+        super().__init__(message, **fields)
         self.retry_after = retry_after
         """Estimated seconds until a retry can succeed, or None."""
         self.violated = tuple(violated)
         """The exhausted limits (``lane:NAME`` for a lane's ceiling), ``pause:CAUSE``, ``queue`` for earlier waiters, or
         ``earmark:NAME`` for a budget's limit whose rest is earmarked."""
+        self._limits = limits
 
     @property
     def limits(self) -> Mapping[str, LimitStatus]:
         """The remaining quota, as in :attr:`Lease.limits`. For a pool, it has only budgets."""
-        return parse(self._ratelimit)
+        return parse(self._ratelimit) if self._limits is None else self._limits
 
 
 class Rejected(_Blocked):
@@ -93,9 +109,19 @@ class LoadTooLarge(RateQueueError):
     can grant.
     """
 
-    limit: Optional[str] = None
-    cost: Optional[int] = None
-    capacity: Optional[int] = None
+    def __init__(
+        self,
+        message: str,
+        *,
+        limit: Optional[str] = None,
+        cost: Optional[int] = None,
+        capacity: Optional[int] = None,
+        **fields: Unpack[ErrorFields],
+    ) -> None:
+        super().__init__(message, **fields)
+        self.limit = limit
+        self.cost = cost
+        self.capacity = capacity
 
 
 class LeaseLost(RateQueueError):
@@ -106,11 +132,9 @@ class LeaseLost(RateQueueError):
         message: str,
         *,
         state: Optional[str] = None,
-        code: Optional[str] = None,
-        status: Optional[int] = None,
-        request_id: Optional[str] = None,
+        **fields: Unpack[ErrorFields],
     ) -> None:
-        super().__init__(message, code=code, status=status, request_id=request_id)
+        super().__init__(message, **fields)
         self.state = state
         """The final state, if known: ``"released"``, ``"expired"``, ``"cancelled"``, ``"timed_out"``, ``"rejected"``,
         ``"lapsed"`` (granted while its client was disconnected, and not claimed in time), or one that a newer server adds."""
@@ -130,11 +154,9 @@ class Unavailable(RateQueueError):
         *,
         no_effect: bool = False,
         retry_after: Optional[float] = None,
-        code: Optional[str] = None,
-        status: Optional[int] = None,
-        request_id: Optional[str] = None,
+        **fields: Unpack[ErrorFields],
     ) -> None:
-        super().__init__(message, code=code, status=status, request_id=request_id)
+        super().__init__(message, **fields)
         self.no_effect = no_effect
         self.retry_after = retry_after
 
@@ -153,8 +175,11 @@ class IncompleteReport(Unavailable):
         gaps: Sequence[str] = (),
         unreachable: Sequence[str] = (),
         rows: Sequence[dict[str, Any]] = (),
+        no_effect: bool = True,
+        retry_after: Optional[float] = None,
+        **fields: Unpack[ErrorFields],
     ) -> None:
-        super().__init__(message, no_effect=True)
+        super().__init__(message, no_effect=no_effect, retry_after=retry_after, **fields)
         self.gaps = tuple(gaps)
         self.unreachable = tuple(unreachable)
         self.rows = list(rows)
@@ -171,7 +196,11 @@ class ConfigurationError(RateQueueError):
     Otherwise it is None.
     """
 
-    placements: Optional[Mapping[str, str]] = None
+    def __init__(
+        self, message: str, *, placements: Optional[Mapping[str, str]] = None, **fields: Unpack[ErrorFields]
+    ) -> None:
+        super().__init__(message, **fields)
+        self.placements = placements
 
 
 class NotFound(ConfigurationError):
@@ -189,4 +218,13 @@ class Conflict(ConfigurationError):
     None.
     """
 
-    affected: Optional[str] = None
+    def __init__(
+        self,
+        message: str,
+        *,
+        affected: Optional[str] = None,
+        placements: Optional[Mapping[str, str]] = None,
+        **fields: Unpack[ErrorFields],
+    ) -> None:
+        super().__init__(message, placements=placements, **fields)
+        self.affected = affected

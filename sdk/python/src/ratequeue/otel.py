@@ -1,4 +1,4 @@
-"""Optional OpenTelemetry tracing: ``Client(tracer=ratequeue.otel.tracer())``. Requires ``opentelemetry-api``.
+"""OpenTelemetry tracing, which starts when the program sets a global tracer provider. ``Client(tracer=...)`` overrides that.
 
 Each acquire is a ``ratequeue.acquire`` span that ends with the grant or the failure. It has the attributes
 ``ratequeue.resource``, ``ratequeue.priority`` and ``ratequeue.load`` (the total), and after a grant ``ratequeue.lease_id``,
@@ -8,6 +8,8 @@ Each acquire is a ``ratequeue.acquire`` span that ends with the grant or the fai
 
 from __future__ import annotations
 
+import functools
+import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, Callable, Optional
@@ -31,7 +33,19 @@ _UNTRACED: AbstractContextManager[Granted] = nullcontext(lambda lease, degraded:
 
 def acquiring(tracer: Any, request: AcquireRequest) -> AbstractContextManager[Granted]:
     """Wraps an acquire in a span if there is a tracer, and yields a function that records the grant."""
+    # A program that has not imported OpenTelemetry does not use it. Another thread may be in the middle of that import.
+    if tracer is None and (
+        get_provider := getattr(sys.modules.get("opentelemetry.trace"), "get_tracer_provider", None)
+    ):
+        tracer = _tracer_of(get_provider())
     return _UNTRACED if tracer is None else _span(tracer, request)
+
+
+@functools.lru_cache(maxsize=1)
+def _tracer_of(provider: Any) -> Any:
+    """Returns None for a provider that records nothing. Many libraries import OpenTelemetry, and even an empty span takes time."""
+    is_idle = type(provider).__name__ in ("ProxyTracerProvider", "NoOpTracerProvider")
+    return None if is_idle else provider.get_tracer("ratequeue")
 
 
 @contextmanager

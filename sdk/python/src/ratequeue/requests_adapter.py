@@ -19,7 +19,7 @@ from ._cost import Cost
 from ._release_info import OnRelease
 from ._sync.client import Client
 from ._wrap import requests_like
-from ._wrap.policy import Policy
+from ._wrap.policy import Policy, ResourceOf
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -31,17 +31,15 @@ LoadOfRequest = Union[Load, Callable[[requests.PreparedRequest], Load]]
 class RateQueueAdapter(HTTPAdapter):
     """Holds a lease of ``resource`` for each attempt.
 
-    ``load``: a load, a function of the request that returns one, or None to estimate it. With any load but 1, token usage
-    in responses is reported. ``adapter``: arguments for ``HTTPAdapter``. The other arguments are those of
-    :func:`ratequeue.wrap`.
+    ``adapter``: arguments for ``HTTPAdapter``. The other arguments are those of :func:`ratequeue.wrap`.
     """
 
     __attrs__ = [*HTTPAdapter.__attrs__, "_policy"]  # noqa: RUF012 (the attributes that requests pickles)
 
     def __init__(
         self,
-        resource: str,
-        load: Optional[LoadOfRequest] = 1,
+        resource: ResourceOf,
+        load: Optional[LoadOfRequest] = None,
         *,
         client: Optional[Client] = None,
         adapter: Optional[dict[str, Any]] = None,

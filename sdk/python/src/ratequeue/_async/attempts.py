@@ -9,7 +9,6 @@ from .. import _limited
 from .._core import earmarks, responses
 from .._core.cold_start import Turn
 from .._core.flows import resources
-from .._core.log import warn_once
 from .._core.state import Core
 from .._core.wire import Load, Members, total
 from .._providers.estimates import has_only_provider_quotas
@@ -17,7 +16,7 @@ from .._providers.maximum import reserve
 from .._providers.response import ProviderResponse
 from .._wrap import layers, signing
 from .._wrap.attempt import Attempt
-from ..errors import AuthError, ConfigurationError, LoadTooLarge, NotFound, RateQueueError, Rejected
+from ..errors import ConfigurationError, LoadTooLarge, RateQueueError, Rejected
 from .client import AsyncClient
 from .lease import Lease
 
@@ -33,20 +32,37 @@ async def acquire(client: AsyncClient, attempt: Attempt) -> Optional[Lease]:
     try:
         if attempt.may_skip_lease and await _has_only_provider_quotas(client, attempt, turn):
             return None
-        _, lease = await acquire_any(client, [attempt], attempt.options)
-    except (NotFound, AuthError) as error:
-        if not attempt.optional or error.status == 401 or error.budget:
-            raise
-        warn_once(("optional", attempt.resource), "requests for %r are not limited: %s", attempt.resource, error)
-        return None
+        lease = await _acquire_in_unit(client, attempt)
     except ConfigurationError as error:
-        if not attempt.switch_to_tokens(error):
+        if not attempt.switch_after(error):
             raise
-        return await acquire(client, attempt)
+        lease = None
     finally:
         turn.ended = True
+    if lease is None:
+        return await acquire(client, attempt)
     attempt.has_waited = client._core.clock() - began >= signing.STALE_AFTER
     return lease
+
+
+async def _acquire_in_unit(client: AsyncClient, attempt: Attempt) -> Optional[Lease]:
+    """Acquires the attempt's load. Returns None after switching an attempt whose load of 1 would count against tokens."""
+    if not attempt.may_meet_token_limit:
+        return (await acquire_any(client, [attempt], attempt.options))[1]
+    lease = None
+    if client._core.known.get(attempt.resource) is None:
+        # The resource may not exist until an acquire creates it from its template.
+        _, lease = await acquire_any(client, [attempt], attempt.options)
+    must_end = True
+    try:
+        must_end = attempt.meets_token_limit(await client._resource(attempt.resource))
+    finally:
+        if must_end and lease is not None:
+            await lease._release("unused")
+    if must_end:
+        attempt.switch_to_tokens()
+        return None
+    return lease or (await acquire_any(client, [attempt], attempt.options))[1]
 
 
 async def _has_only_provider_quotas(client: AsyncClient, attempt: Attempt, turn: Turn) -> bool:

@@ -228,13 +228,14 @@ class AsyncClient:
     settings; a literal API key is part of the pickle.
 
     ``base_url``: the node URLs, as a list or comma-separated. Default: ``RATEQUEUE_URL``, else ``127.0.0.1:7600``. The default
-    scheme is https if a CA is configured, and otherwise http.
+    scheme is https if a CA is configured, and otherwise http. With ``off``, the client grants everything at once without a
+    node, and a call that manages or reads the cluster raises :class:`ConfigurationError`.
     ``api_key``: the key, or ``@path`` of a file that is read again when the key is rejected. Default: ``RATEQUEUE_API_KEY``.
     ``retry_timeout``: seconds for which a request is retried while the cluster is unavailable (default 20).
     ``on_unavailable``: the default for :func:`ratequeue.acquire`.
     ``ca``: a PEM file with the cluster's CA. Default: ``RATEQUEUE_CA``, else the certificates that httpx trusts.
     ``verify``: an alternative to ``ca``, as in httpx.
-    ``tracer``: an OpenTelemetry tracer; see :mod:`ratequeue.otel`.
+    ``tracer``: an OpenTelemetry tracer. Default: that of the program's tracer provider, if it has one; see :mod:`ratequeue.otel`.
     ``proxy``: the URL of a proxy for requests to the nodes. Proxy environment variables are ignored.
     ``background_release``: ``with`` statements, decorators and wrapped clients do not wait for the release of successful work.
     A process that is killed or frozen right afterwards is billed its reservation, unless it calls :func:`ratequeue.flush`.

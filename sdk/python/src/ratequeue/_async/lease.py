@@ -67,7 +67,8 @@ class Lease(BaseLease[asyncio.Event]):
 class Acquire(BaseAcquire[AsyncRunners, L]):
     """A context manager that waits for a lease on entry and releases it on exit. :meth:`open` acquires without a block.
 
-    An object that is dropped without either has limited nothing, and emits a ``RuntimeWarning``.
+    An object that is dropped without either has limited nothing, and emits a ``RuntimeWarning``. Testing its truth raises
+    ``TypeError``.
     """
 
     async def open(self) -> L:

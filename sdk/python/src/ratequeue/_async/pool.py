@@ -10,7 +10,7 @@ from typing import Any, Optional
 from .._core.durations import seconds
 from .._core.effects import Flow, Sleep
 from .._core.split import PLACEMENT_DOWN
-from .._wrap import layers, sdk_errors
+from .._wrap import layers
 from .._wrap.attempt import Attempt
 from .._wrap.deployments import Candidate, Deployments, preferred
 from ..errors import LoadTooLarge, NotFound, QueueFull, RateQueueError, Rejected, WaitTimeout
@@ -73,7 +73,7 @@ class AsyncRouter:
             except RateQueueError as error:
                 if failure is not None and may_retry and isinstance(error, _NOT_GRANTED):
                     raise failure from None
-                sdk_errors.adopt(error, deployments.package)
+                deployments.adopt(error, options)
                 raise
 
             untried.remove(candidate)

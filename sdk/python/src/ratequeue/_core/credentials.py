@@ -48,9 +48,12 @@ def _checked(key: object) -> str:
 
 def _read(path: str) -> str:
     try:
-        return read_text(path, KEY_FILE_MAX)
+        text = read_text(path, KEY_FILE_MAX)
     except (OSError, ValueError) as error:
         raise ConfigurationError(f"api_key: {path} cannot be read: {error}") from None
+    if not text.strip():
+        raise ConfigurationError(f"api_key: the file {path} is empty")
+    return text
 
 
 def _certificates(text: str) -> str:

@@ -44,8 +44,8 @@ class Feedback:
     observed: Mapping[str, Observation] = field(default_factory=dict)
     billed: Optional[Mapping[str, int]] = None
     """Only for the release of a lease that has a spend, or a function for its cost."""
-    recovered: bool = False
-    """Only for a release: sends the outcome ``ok`` explicitly, so that a lease that was throttled earlier is billed."""
+    states_ok: bool = False
+    """Only for a release: the outcome ``ok`` is known, and is sent. It raises an open quota, and bills a throttled lease."""
     counted: Optional[Mapping[str, int]] = None
     """Only for a release: the provider's own charge, which replaces ``used`` for the limits of the resource."""
     counted_window_ms: Optional[int] = None
@@ -63,6 +63,8 @@ class Feedback:
     estimated_spend: Optional[int] = None
     paid: Optional[Sequence[str]] = None
     """Only for a release: another lease has paid for the request, and has charged these budgets."""
+    overloaded: bool = False
+    """The outcome is that of a provider's 503 or 529."""
 
     def __bool__(self) -> bool:
         return (
@@ -71,7 +73,7 @@ class Feedback:
             or self.retry_after_ms is not None
             or self.spend is not None
             or self.paid is not None
-            or bool(self.observed or self.billed or self.recovered or self.counted or self.estimated or self.unused)
+            or bool(self.observed or self.billed or self.states_ok or self.counted or self.estimated or self.unused)
         )
 
     def fields(self) -> dict[str, Any]:
@@ -82,7 +84,8 @@ class Feedback:
             return {"unused": True, "extended": True} if self.extended else {"unused": True}
         fields = {
             "used": self.used,
-            "outcome": None if self.outcome == "ok" and not self.recovered else self.outcome,
+            "outcome": None if self.outcome == "ok" and not self.states_ok else self.outcome,
+            "overloaded": self.overloaded or None,
             "retry_after_ms": self.retry_after_ms,
             "observed": dict(self.observed) or None,
             "billed": self.billed,
@@ -114,6 +117,7 @@ class Feedback:
             max(delays, default=None),
             observed,
             bill.billed,
+            states_ok=self.states_ok or newer.states_ok,
             counted=charge.counted,
             counted_window_ms=charge.counted_window_ms,
             estimated=self.estimated or newer.estimated,
@@ -123,6 +127,7 @@ class Feedback:
             spend=bill.spend,
             estimated_spend=bill.estimated_spend,
             paid=self.paid if newer.paid is None else newer.paid,
+            overloaded=self.overloaded or newer.overloaded,
         )
 
     def reduced(self, rejected: Optional[str]) -> Feedback:
@@ -140,7 +145,7 @@ class Feedback:
         if self.observed:
             return replace(self, observed={})
         if self.outcome != "ok":
-            return replace(self, outcome="ok", retry_after_ms=None, recovered=False)
+            return replace(self, outcome="ok", retry_after_ms=None, states_ok=False, overloaded=False)
         if self.used is None:
             return Feedback()
         return replace(self, used=None, retry_after_ms=None, counted=None, counted_window_ms=None)

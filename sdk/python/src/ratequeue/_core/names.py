@@ -65,11 +65,10 @@ def with_lane(template: str, lane: Optional[Id]) -> str:
             return encode("lane", lane)
         if placeholder[1] is not None:
             return placeholder[1]
-        error = ConfigurationError(
-            f"{template}: the request has no lane. {LANE_REMEDY} For work without a tenant, write {{lane=default}}."
+        raise ConfigurationError(
+            f"{template}: the request has no lane. {LANE_REMEDY} For work without a tenant, write {{lane=default}}.",
+            field="lane",
         )
-        error.field = "lane"
-        raise error
 
     return _LANE.sub(value, template)
 

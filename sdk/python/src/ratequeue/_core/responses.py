@@ -193,6 +193,7 @@ _ADVICE_BY_STATE = {
 }
 # The server's details for these codes refer to the HTTP API, so they are replaced.
 _DETAILS = {
+    "lease-ended": "The lease of this request has ended.",
     "resource-not-found": "The resource does not exist. Create it with client.resources.put, or a template for it.",
     "limit-exceeded": "The load cannot be granted now and timeout is 0. Set a timeout to wait, or try again after retry_after.",
     "paused": "The resource is paused and timeout is 0. Set a timeout to wait, or try again after retry_after.",

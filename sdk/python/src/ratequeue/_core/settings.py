@@ -22,6 +22,8 @@ from .log import warn_once
 from .wire import check_retry_timeout
 
 DEFAULT_ADDRESS = "127.0.0.1:7600"
+OFF = "off"
+"""The URL with which a client grants everything itself."""
 URLS_MAX = 64
 RETRY_TIMEOUT = 20.0
 """Default seconds for which a request is retried. Well within the 60 s for which the server retains an idempotency key."""
@@ -52,6 +54,10 @@ class Settings:
     @functools.cached_property
     def uses_tls(self) -> bool:
         return any(url.startswith("https:") for url in self.urls)
+
+    @functools.cached_property
+    def is_off(self) -> bool:
+        return self.urls == (OFF,)
 
     @property
     def headers(self) -> dict[str, str]:
@@ -132,10 +138,14 @@ def urls(base_url: Urls, default_scheme: str = "http") -> tuple[str, ...]:
     found = tuple(dict.fromkeys(_url(part, default_scheme) for part in split_urls(base_url) if part))
     if not 1 <= len(found) <= URLS_MAX:
         raise ConfigurationError(f"base_url: expected 1 to {URLS_MAX} URLs")
+    if OFF in found and len(found) > 1:
+        raise ConfigurationError("base_url: expected either off or the URLs of nodes")
     return found
 
 
 def _url(text: str, default_scheme: str) -> str:
+    if text.lower() == OFF:
+        return OFF
     # Checked first, so that no later message shows a password.
     if "@" in text:
         raise ConfigurationError("base_url must not contain a user or a password: pass api_key instead")

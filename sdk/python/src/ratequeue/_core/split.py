@@ -27,7 +27,7 @@ REJECTION_FRESH_FOR = 1.0
 MOVE_AFTER = 3.0
 MOVES_MAX = 5
 PLACEMENT_DOWN = "placement-down"
-"""The code of a rejection because only members that the call has left out are reachable."""
+"""The code of a failure because only members that the call has left out are reachable."""
 _LIMIT_CODES = ("limit-exceeded", "paused")
 
 
@@ -92,7 +92,8 @@ class SplitAcquire(Generic[G]):
         own = [part.placement for part in self._parts]
         if any(map(self._placements.is_up, self._placements.of(self._request.whole_pool).difference(own))):
             message = f"{self._request.name}: the placement {', '.join(own)} is unavailable."
-            raise Rejected(message, code=PLACEMENT_DOWN, retry_after=PROBE_INTERVAL)
+            kind = WaitTimeout if self._request.wait > 0 else Rejected
+            raise kind(message, code=PLACEMENT_DOWN, retry_after=PROBE_INTERVAL)
 
         parts = self._parts
         seconds = (budget - self._stalled) / len(parts)

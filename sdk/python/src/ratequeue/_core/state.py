@@ -7,7 +7,7 @@ import weakref
 from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar
 
 from ..errors import RateQueueError, Unavailable
-from . import responses, retry
+from . import off, responses, retry
 from .clock import now
 from .deferred import DeferredCleanups
 from .effects import Flow
@@ -74,6 +74,8 @@ class Core:
         call: Optional[Call] = None,
     ) -> Flow[Response]:
         """Sends a request with retries, and once more if it was denied and the API key file has changed."""
+        if self.settings.is_off:
+            return off.respond(request, self.clock())
         budget = self.settings.retry_timeout if budget is None else budget
         key = self.settings.api_key.value if first is None else first.api_key
         try:

@@ -185,7 +185,7 @@ class AcquireRequest:
     @property
     def queue(self) -> tuple[Any, ...]:
         """Identifies the acquires that the server grants in the order of their arrival."""
-        return self.resources, self.fields["priority"], self.lane
+        return self.resources, self.fields["priority"], self.lane, "try_in_outage" in self.fields
 
     @property
     def item(self) -> str:

@@ -22,6 +22,16 @@ def model_in(path: str) -> Optional[str]:
     return model if model and f"/{endpoint}" in rules["endpoints"] else None
 
 
+def serves(host: Optional[str], path: str) -> bool:
+    return (host or "").startswith(data()["bedrock"]["host_starts"]) or model_in(path) is not None
+
+
+def output_weight(model: str) -> int:
+    """Returns the number of times that the quotas count each output token of a model, which AWS calls its burndown rate."""
+    rules = data()["bedrock"]["output_weights"]
+    return next((int(rule["weight"]) for rule in rules if any(part in model for part in rule["contains"])), 1)
+
+
 def usage_in(headers: Mapping[str, str]) -> tuple[Optional[int], Optional[int]]:
     """Returns the input and the output that headers report. The bodies of many models have none."""
     names = data()["bedrock"]["usage_headers"]

@@ -141,11 +141,12 @@ class Estimates:
     def charges_on_arrival(self, request: ProviderRequest) -> bool:
         if self._has_run_out and self._counts_maximum is False:
             return False
-        return bool(request.reservation and request.reservation["on_arrival"]) and self.identify(request, {})
+        is_on_arrival = bool(request.reservation and request.reservation["on_arrival"])
+        return is_on_arrival and self.identify(request, {}) and request.output_weight == 1
 
     def arrival_charge(self, request: ProviderRequest, view: Optional[View]) -> Optional[Tokens]:
         """Returns what the provider charges on arrival and never corrects, unless the limits need the real usage."""
-        if view is None or not self.charges_on_arrival(request) or not _mirrors_provider(view):
+        if view is None or not self.charges_on_arrival(request) or not mirrors_provider(view):
             return None
         return {"input": request.prompt.measured, "output": self._reserved(request, view)}
 
@@ -192,7 +193,7 @@ def has_only_provider_quotas(view: Optional[View]) -> bool:
     )
 
 
-def _mirrors_provider(view: View) -> bool:
+def mirrors_provider(view: View) -> bool:
     """Returns False for a resource whose limits need the real tokens."""
     rates = [limit for limit in view["limits"].values() if limit.get("kind") == "rate"]
     return is_adaptive(view) and all(

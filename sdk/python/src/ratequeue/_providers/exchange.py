@@ -14,7 +14,7 @@ from .._core.log import warn_once
 from .._core.wire import Load, total
 from .._usage import Tally
 from . import bills, caps, quotas, rejections, times, work
-from .estimates import Estimates, needs_usage
+from .estimates import Estimates, mirrors_provider, needs_usage
 from .maximum import long_token_quota
 from .profiles import COUNT_MAX, data
 from .request import ProviderRequest
@@ -81,7 +81,11 @@ class Exchange:
     def needs_view(self) -> bool:
         """True if the feedback for the response depends on :attr:`view`."""
         rejected = self.response is not None and self.response.needs_error_body
-        return rejected or bool(self._quotas) or (self._estimated and self._estimates.charges_on_arrival(self._request))
+        if rejected or self._quotas:
+            return True
+        return self._estimated and (
+            self._estimates.charges_on_arrival(self._request) or self._request.output_weight > 1
+        )
 
     def early(self) -> Optional[Feedback]:
         """Returns the feedback that should not wait for the release, and has not been returned before.
@@ -216,12 +220,22 @@ class Exchange:
             used, counted = self._used(Tally(**counted)), None
         else:
             used = 0 if self._is_uncounted(response) else self._used(self._charge(response, outcome))
+            counted = counted or self._weighted(used)
         if outcome == "ok" and self._estimated and self._request.has_prompt:
             self._estimates.learn(self._request, response.usage.input, _final_output(response), self._billed_lane)
         exhausted = quotas.in_error(error) if status == 429 else ()
         keeps_load = self._priced and outcome == "ok" and not self._estimated and response.lacks_usage
         observed = self._observed([*exhausted, *self._quotas])
-        feedback = Feedback(used, outcome, delay_ms, observed, counted=counted, counted_window_ms=window_ms)
+        feedback = Feedback(
+            used,
+            outcome,
+            delay_ms,
+            observed,
+            states_ok=True,
+            counted=counted,
+            counted_window_ms=window_ms,
+            overloaded=status in data()["errors"]["overloaded"] and "ratequeue-error" not in response.headers,
+        )
         # The text omits hidden reasoning, so it must not lower a load that the user gave as an upper bound.
         return feedback.without_refund(self._load) if keeps_load else feedback
 
@@ -261,6 +275,16 @@ class Exchange:
         if self._estimated and self.view and (charge := self._estimates.arrival_charge(self._request, self.view)):
             return caps.apply(caps.of_limits(self.view["limits"]), charge)
         return None
+
+    def _weighted(self, used: Optional[Load]) -> Optional[caps.Tokens]:
+        """Returns what the provider's quotas count, if they weigh the output and the resource's limits follow them."""
+        if not (self._estimated and self.view and isinstance(used, Mapping) and used.get("output")):
+            return None
+        if (weight := self._request.output_weight) == 1 or not mirrors_provider(self.view):
+            return None
+        assert isinstance(self._load, Mapping)
+        output = weight * min(used["output"], data()["estimate"]["sample_max"])
+        return {"input": used.get("input", self._load.get("input", 0)), "output": output}
 
     def _charged_output(self) -> int:
         without = Tally(None, 0).used(self._load)

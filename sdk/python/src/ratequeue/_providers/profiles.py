@@ -33,8 +33,18 @@ def named(provider: str) -> Profile:
 def detect(url: str, table: str = "detect") -> str:
     """Returns the name of the provider that serves a URL."""
     parts = urlsplit(url)
+    host, path = parts.hostname, parts.path
     for rule in data()[table]:
-        if is_within(parts.hostname, rule["host"]) if "host" in rule else rule["path"] in parts.path:
+        has_path = rule.get("path", "") in path and path.endswith(rule.get("ends", ""))
+        if has_path and ("host" not in rule or is_within(host, rule["host"])):
+            return str(rule["provider"])
+    return "http"
+
+
+def detect_by_agent(user_agent: str) -> str:
+    """Returns the name of the provider whose SDK has this ``User-Agent``."""
+    for rule in data()["detect_by_agent"]:
+        if user_agent.startswith(tuple(rule["starts"])) or any(part in user_agent for part in rule["contains"]):
             return str(rule["provider"])
     return "http"
 

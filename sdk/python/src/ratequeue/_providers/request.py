@@ -17,12 +17,6 @@ from .profiles import COUNT_MAX, Profile, count, data, parse, select, tokens, ut
 _FORM_MODEL = re.compile(rb'form-data; ?name=(?:"model"|model)\r\n(?:[^\r\n]+\r\n){0,4}\r\n([^\r\n]{1,256})\r\n')
 
 
-class Model(NamedTuple):
-    name: str
-    optional: bool = False
-    """True if the request is sent without a lease when the model has no resource."""
-
-
 class Prompt(NamedTuple):
     """The properties of a request that its estimate depends on."""
 
@@ -40,8 +34,7 @@ class ProviderRequest:
     """A request as its provider sees it. The body is parsed only when it is needed.
 
     ``form_model`` is the model of a multipart form whose ``body`` is not available. ``encoding`` is the body's
-    ``Content-Encoding``, and ``streamed`` is True if the application gave the body as a stream. ``length`` is its
-    ``Content-Length``.
+    ``Content-Encoding``, and ``length`` its ``Content-Length``.
     """
 
     def __init__(
@@ -52,7 +45,6 @@ class ProviderRequest:
         body: bytes,
         form_model: Optional[str] = None,
         encoding: str = "",
-        streamed: bool = False,
         length: str = "",
     ) -> None:
         parts = urlsplit(url)
@@ -65,10 +57,11 @@ class ProviderRequest:
         self.raw = body
         self._length = length
         self.encoding = encoding.strip().lower()
-        self._streamed = streamed
         self._form_model = form_model
-        self.generates = self.is_post_to(self.format.get("generate", ()))
-        self.has_prompt = self.generates or self.is_post_to(self.format.get("embed", ()))
+        may_prompt = self._post and not self.is_post_to(data()["estimate"]["not_prompts"])
+        endpoints, any_last_segment = tuple(self.format.get("generate", ())), self._path.rpartition("/")[0] + "/*"
+        self.generates = may_prompt and (self._path.endswith(endpoints) or any_last_segment.endswith(endpoints))
+        self.has_prompt = self.generates or (may_prompt and self.is_post_to(self.format.get("embed", ())))
         self.may_have_usage = self._post and bool(self.format) and not self.is_post_to(data()["usage"]["not_after"])
 
     def at(self, profile: Profile, url: str, own_model: bool = False) -> ProviderRequest:
@@ -86,7 +79,9 @@ class ProviderRequest:
     @property
     def is_free(self) -> bool:
         """True if the provider bills no tokens for the request."""
-        return bool(self.format) and (not self._post or self.is_post_to(data()["billing"]["free_after"]))
+        if not self.format or self.has_prompt:
+            return False
+        return not self._post or self.is_post_to(data()["billing"]["free_after"])
 
     @property
     def is_limited_separately(self) -> bool:
@@ -107,15 +102,22 @@ class ProviderRequest:
     def work(self) -> Optional[Mapping[str, Any]]:
         """The rule for a paid request whose load does not show its cost, such as speech or a batch."""
         for rule in data()["billing"]["work"]:
-            if self.is_post_to(rule["paths"]) and rule.get("model", "") in (self.model.name if self.model else ""):
+            if self.is_post_to(rule["paths"]) and rule.get("model", "") in (self.model or ""):
                 return dict(rule)
         is_endless = self.generates and self.json is not None and self.prompt.background and not self.prompt.maximum
         return {"priced_by": []} if is_endless else None
 
     @property
-    def model_or_stand_in(self) -> Optional[Model]:
-        """The model, or the name under which paid work without one takes its lease."""
-        return self.model or (Model(data()["billing"]["unknown_model"], optional=True) if self.work else None)
+    def model_or_unknown(self) -> Optional[str]:
+        """The model that the request names. If it names none but makes a model work, the stand-in for that."""
+        if self.model is None and (self.has_prompt or self.is_post_to(self.format.get("starts", ())) or self.work):
+            return str(data()["billing"]["unknown_model"])
+        return self.model
+
+    @property
+    def output_weight(self) -> int:
+        """The number of times that the provider's quotas count each output token."""
+        return bedrock.output_weight(self.model or "") if self.format and bedrock.serves(self.host, self._path) else 1
 
     def reserved_output(self, prompt: int) -> int:
         """Returns the output that :attr:`reservation` charges beside a prompt of this many tokens."""
@@ -134,25 +136,19 @@ class ProviderRequest:
         return parsed if isinstance(parsed, dict) else None
 
     @functools.cached_property
-    def model(self) -> Optional[Model]:
+    def model(self) -> Optional[str]:
         return self._model_at(self._path) if self._post else None
 
-    def _model_at(self, path: str) -> Optional[Model]:
-        rules, skipped = data()["estimate"], False
-        for prefix in rules["model_after"]:
-            if found := re.search(re.escape(prefix) + "([^/:]+)", path):
-                if prefix != "/models/" or found[1] not in rules["not_models"]:
-                    return Model(found[1])
-                skipped = True
+    def _model_at(self, path: str) -> Optional[str]:
+        rules = data()["estimate"]
+        for prefix in self.profile.get("model_after", rules["model_after"]):
+            found = re.search(re.escape(prefix) + "([^/:]+)", path)
+            if found and (prefix != "/models/" or found[1] not in rules["not_models"]):
+                return found[1]
         if self._body.startswith(b"--") and (field := _FORM_MODEL.search(self._body)):
-            return Model(field[1].decode(errors="replace"), optional=True)
-        if self._form_model:
-            return Model(self._form_model, optional=True)
-        name = (self.json or {}).get("model")
-        optional = skipped or self._streamed or self._body is not self.raw
-        if name and isinstance(name, str):
-            return Model(name, optional)
-        return Model(name, optional=True) if (name := bedrock.model_in(path)) else None
+            return field[1].decode(errors="replace")
+        name = self._form_model or (self.json or {}).get("model")
+        return name if name and isinstance(name, str) else bedrock.model_in(path)
 
     @functools.cached_property
     def prompt(self) -> Prompt:

@@ -11,15 +11,23 @@ from __future__ import annotations
 
 import functools
 import gc
+import sys
 import threading
+from typing import Any
 
 
 class _Latest:
     __slots__ = ("start",)
 
 
+def _thread_local() -> Any:
+    """Returns the interpreter's own kind. That of gevent runs Python code, and fails in the collections at exit."""
+    monkey = sys.modules.get("gevent.monkey")
+    return threading.local() if monkey is None else monkey.get_original("threading", "local")()
+
+
 _Latest.stop = _Latest.start  # type: ignore[attr-defined]  # Both phases write the same slot.
-_latest, _of_thread = _Latest(), threading.local()
+_latest, _of_thread = _Latest(), _thread_local()
 getattr(gc, "callbacks", []).extend(functools.partial(setattr, target) for target in (_latest, _of_thread))
 
 

@@ -68,7 +68,8 @@ class Lease(BaseLease[threading.Event]):
 class Acquire(BaseAcquire[SyncRunners, L]):
     """A context manager that waits for a lease on entry and releases it on exit. :meth:`open` acquires without a block.
 
-    An object that is dropped without either has limited nothing, and emits a ``RuntimeWarning``.
+    An object that is dropped without either has limited nothing, and emits a ``RuntimeWarning``. Testing its truth raises
+    ``TypeError``.
     """
 
     def open(self) -> L:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from .._runtime.collector import is_collecting
-from .._wrap import controls, httpx_like, layers, routes, signing
+from .._wrap import controls, httpx_like, layers, routes, sdk_errors, signing
 from .._wrap.attempt import Attempt
 from .._wrap.idle import IdleWatch
 from .._wrap.outgoing import Outgoing
@@ -96,21 +96,27 @@ class _ResumedStream:
 
 def send(policy: Policy, transport: Any, request: Any) -> Any:
     """Sends a request through a transport, under the policy's lease and that of any installed URL."""
+    try:
+        return _send(policy, transport, request)
+    except RateQueueError as error:
+        # An outer layer would take a response for the provider's.
+        response = None if layers.outer() else sdk_errors.adapt(error, request)
+        if response is None:
+            raise
+        return response
+
+
+def _send(policy: Policy, transport: Any, request: Any) -> Any:
     if policy.pooled and (handed := layers.handed.get()):
         planned, granted = handed.pop()
         found = controls.find(request.headers)
-        outgoing = Outgoing(policy, str(request.url), request.headers, found, planned.terms, planned)
+        outgoing = Outgoing(policy.key, str(request.url), request.headers, found, planned.terms, planned)
         return _exchange(policy, outgoing, planned, granted, transport, request)
-    streamed = httpx_like.has_streamed_prompt(policy, request)
-    if streamed:
+    if httpx_like.has_streamed_prompt(policy, request):
         request.read()
-    try:
-        outgoing = httpx_like.plan(policy, request, streamed)
-        attempt = outgoing.attempt
-        lease = None if attempt is None else attempts.acquire(policy.client(Client, shared), attempt)
-    except RateQueueError as error:
-        httpx_like.prevent_sdk_retry(error, policy, request)
-        raise
+    outgoing = httpx_like.plan(policy, request)
+    attempt = outgoing.attempt
+    lease = None if attempt is None else attempts.acquire(policy.client(Client, shared), attempt)
     if attempt is not None and lease is not None:
         return _exchange(policy, outgoing, attempt, lease, transport, request)
     return _transmit(outgoing, transport, request)

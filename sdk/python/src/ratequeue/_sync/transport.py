@@ -11,8 +11,8 @@ from .. import _limited
 from .._core.wire import Load
 from .._cost import Cost
 from .._release_info import OnRelease
-from .._wrap import httpx_like
-from .._wrap.policy import Policy
+from .._wrap import httpx_like, sdk_errors
+from .._wrap.policy import Policy, ResourceOf
 from ..errors import ConfigurationError
 from . import leased
 from .client import Client
@@ -29,17 +29,16 @@ class RateQueueTransport(httpx.BaseTransport):
 
     :func:`ratequeue.wrap` is simpler, and also covers a client's proxies and mounts, which bypass its ``transport``.
 
-    ``load``: a load, a function of the request that returns one, or None to estimate it. With any load but 1, token usage
-    in responses is reported. ``transport``: sends the requests, so ``proxy``, ``verify``, ``http2`` and ``limits`` belong on
-    it; the default honors the proxy environment variables. The other arguments are those of :func:`ratequeue.wrap`.
+    ``transport``: sends the requests, so ``proxy``, ``verify``, ``http2`` and ``limits`` belong on it; the default honors the
+    proxy environment variables. The other arguments are those of :func:`ratequeue.wrap`.
     """
 
     _takes_leases = True
 
     def __init__(
         self,
-        resource: str,
-        load: Optional[LoadOfRequest] = 1,
+        resource: ResourceOf,
+        load: Optional[LoadOfRequest] = None,
         *,
         transport: Optional[httpx.BaseTransport] = None,
         client: Optional[Client] = None,
@@ -71,7 +70,7 @@ class RateQueueTransport(httpx.BaseTransport):
             error = ConfigurationError(
                 f"the client uses {library.__name__}, but transport= does not: use ratequeue.wrap"
             )
-            httpx_like.prevent_sdk_retry(error, self._policy, request)
+            sdk_errors.adapt(error, request)
             raise error
         return self._transport
 

@@ -12,9 +12,12 @@ from urllib.parse import unquote
 
 from .._billing import Bill
 from .._core.feedback import Ending, Feedback
+from .._core.limits import View
 from .._core.log import log, warn_once
 from .._core.names import has_model, needs_model, with_lane, with_model
+from .._core.resource import OPEN_QUOTA
 from .._core.responses import LeaseView
+from .._core.settings import OFF
 from .._core.state import Core
 from .._core.wire import (
     DEFAULT_LANE,
@@ -39,6 +42,10 @@ from . import layers, proxies
 from .controls import Controls
 
 T = TypeVar("T")
+_NAME_THE_PROVIDER = (
+    "RateQueue does not know this route, so it cannot count the request's tokens. Pass provider= with the API's format, such as "
+    'provider="openai", or pass load=.'
+)
 
 
 class Terms(NamedTuple):
@@ -75,21 +82,23 @@ class Attempt:
         load: Optional[Load],
         terms: Terms,
         pooled: bool = False,
+        for_tokens: Optional[ProviderRequest] = None,
     ) -> None:
-        model = (request.model_or_stand_in if needs_model(resource) else request.model) if has_model(resource) else None
         self.request = request
-        self.for_tokens: Optional[ProviderRequest] = None
-        """The same request with its provider's profile, for a resource that rejects the load of plain HTTP."""
+        self._for_tokens = for_tokens
+        """The same request with its provider's profile, for a resource that counts tokens."""
+        self.is_undetected = False
+        """True while the load is 1 only because no provider was named or detected."""
         self._given = load
-        self.resource = with_model(resource, model.name if model else None)
-        self.optional = model is not None and model.optional
-        """True if the request is sent without a lease when its resource does not exist."""
+        model = None
+        if has_model(resource):
+            model = (for_tokens or request).model_or_unknown if needs_model(resource) else request.model
+        self._is_by_model = model is not None
+        self.resource = with_model(resource, model)
         self.terms = terms
         self.options = terms.options
         self.pooled = pooled
         self.estimated = load is None
-        self.may_skip_lease = self.estimated and model is not None and request.is_limited_separately
-        """True if the resource stands for a model whose quotas do not count the request."""
         self.may_reserve = False
         """True if :attr:`maximum` exceeds the estimate."""
         self._reservation: Optional[Reservation] = None
@@ -112,6 +121,16 @@ class Attempt:
     @property
     def has_prompt(self) -> bool:
         return self.request.has_prompt
+
+    @property
+    def may_skip_lease(self) -> bool:
+        """True if the resource stands for a model whose quotas do not count the request."""
+        return self.estimated and self._is_by_model and self.request.is_limited_separately
+
+    @property
+    def is_off(self) -> bool:
+        """True if no cluster has granted the lease, because the client is switched off."""
+        return OFF in self.nodes
 
     @property
     def _only_reads(self) -> bool:
@@ -151,10 +170,12 @@ class Attempt:
 
     def acquire_fields(self, core: Core, load: Load) -> dict[str, Any]:
         """Returns the fields of the acquire that only an HTTP request has."""
-        fields = {}
+        fields: dict[str, Any] = {}
         if self.request.format:
             lane = DEFAULT_LANE if self.options["lane"] is None else unquote(check_lane(self.options["lane"]))
             fields = work.acquire_fields(self.request, load, self.estimated, self.estimates(core), lane)
+        if self.options.get("timeout") is None:
+            fields["try_in_outage"] = True
         if (paid := layers.paid(layers.of_cluster(core.settings.urls))) is not None:
             fields["paid"] = paid
         return fields
@@ -188,13 +209,44 @@ class Attempt:
         """Returns True if a resource that needs dimensions has rejected the default load of a request that only reads."""
         return self.estimated and self._only_reads and error.field == "load"
 
-    def switch_to_tokens(self, error: ConfigurationError) -> bool:
-        """Switches to :attr:`for_tokens` if a resource that needs dimensions has rejected the load. Returns True then."""
+    def switch_after(self, error: ConfigurationError) -> bool:
+        """Switches to the provider's profile if a resource that needs dimensions has rejected the load. Returns True then."""
         # A request that only reads has already replaced its load of 1 with an empty one.
-        if self.for_tokens is None or self._only_reads or error.field != "load":
+        if not self.is_undetected or self._only_reads or error.field != "load":
             return False
-        self.request, self.for_tokens = self.for_tokens, None
+        if self._for_tokens is None:
+            error.args = (f"{error} {_NAME_THE_PROVIDER}",)
+            return False
+        self.switch_to_tokens()
         return True
+
+    @property
+    def may_meet_token_limit(self) -> bool:
+        """True if the load of 1 would be wrong for a limit on tokens, which accepts it nevertheless."""
+        if not self.is_undetected:
+            return False
+        if self._for_tokens is not None:
+            return self._for_tokens.has_prompt or self.request.model is not None
+        return self._is_by_model and self.request.model is not None
+
+    def meets_token_limit(self, view: Optional[View]) -> bool:
+        """Returns True if a request that :attr:`may_meet_token_limit` must :meth:`switch_to_tokens`."""
+        names = tuple(profiles.data()["token_limits"])
+        quotas = [
+            limit.get("quota", 0)
+            for name, limit in (view["limits"].items() if view else ())
+            if name.startswith(names) and limit.get("kind") == "rate" and limit.get("cost") == "load"
+        ]
+        return any(self._for_tokens is not None or quota < OPEN_QUOTA for quota in quotas)
+
+    def switch_to_tokens(self) -> None:
+        """Gives the request its provider's profile. Raises :class:`ConfigurationError` if that is unknown."""
+        if self._for_tokens is None:
+            advice = 'To count each request as 1, pass provider="http".'
+            raise ConfigurationError(
+                f"{self.resource} has a limit on tokens. {_NAME_THE_PROVIDER} {advice}", field="load"
+            )
+        self.request, self.is_undetected = self._for_tokens, False
 
     def start(self, core: Core, load: Load, lease: BaseLease[Any]) -> None:
         """Records that the lease was granted for ``load``. However the lease ends, it then reports this attempt."""
@@ -247,10 +299,6 @@ class Attempt:
             feedback = replace(feedback, used={**self._reservation.estimate, **(feedback.used or {})})
         return feedback
 
-    @property
-    def _model(self) -> Optional[str]:
-        return self.request.model.name if self.request.model else None
-
     def _with_cost(self, feedback: Feedback) -> Feedback:
         cost, response = self._cost, self.exchange.response
         if cost is None or (items := self.exchange.items_for_cost(feedback)) is None:
@@ -259,10 +307,10 @@ class Attempt:
         headers = {name.lower(): value for name, value in response.headers.items()} if response else {}
         status = response.status if response else None
         details = CostDetails(bill.service_tier, bill.region, bill.model, bill.usage, status, headers)
-        return self.terms.call(with_spend, feedback, cost, self.resource, self._model, items, details)
+        return self.terms.call(with_spend, feedback, cost, self.resource, self.request.model, items, details)
 
     def _notify(self, acquire: AcquireRequest, lease: LeaseView, feedback: Feedback, result: Mapping[str, Any]) -> None:
-        info = describe(acquire, lease, self._model, feedback, result)
+        info = describe(acquire, lease, self.request.model, feedback, result)
         for on_release in self.terms.on_release:
             try:
                 self.terms.call(on_release, info)

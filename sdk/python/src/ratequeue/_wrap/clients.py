@@ -19,10 +19,10 @@ from .._core.wire import Load, check_target
 from .._cost import Cost
 from .._release_info import OnRelease
 from ..errors import ConfigurationError, RateQueueError
-from . import httpx_like
+from . import duplicates, httpx_like
 from .deployments import Deployments, Member
 from .patches import shallow_copy
-from .policy import Policy
+from .policy import Policy, ResourceOf
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -36,7 +36,7 @@ T = TypeVar("T")
 def wrap(
     target: T,
     /,
-    resource: str,
+    resource: ResourceOf,
     *,
     provider: Optional[str] = None,
     load: Union[Load, Callable[[Any], Load], None] = None,
@@ -51,11 +51,13 @@ def wrap(
 
     ``target``: a blocking or async client of ``openai``, ``anthropic``, ``google-genai``, ``httpx`` or ``httpx2``, or a
     ``requests.Session``. It stays unlimited. The copy has its settings and shares its connection pool.
-    ``resource``: ``{model}`` is replaced by the request's model. Without one, paid work such as a batch has the model ``unknown``,
-    and any other request is sent without a lease. ``{lane}`` is replaced by the request's lane, percent-encoded, and a request
-    without one fails. Use it if each tenant has its own quota. Either can have a fallback, as in ``{lane=default}``.
-    ``provider``: ``openai``, ``azure``, ``groq``, ``anthropic``, ``bedrock``, ``gemini``, ``cohere``, ``github`` or ``http``.
-    By default it is detected from the SDK and the URL.
+    ``resource``: ``{model}`` is replaced by the request's model. A request that generates and names none, such as a stored
+    prompt or a batch, has the model ``unknown``. A read or an upload without a model takes no lease of such a name.
+    ``{lane}`` is replaced by the request's lane, percent-encoded, and a request without one fails. Use it if each tenant has
+    its own quota. Either can have a fallback, as in ``{lane=default}``. The resource may also be a function
+    ``resource(request, model)`` that returns such a name, or None for no lease. ``model`` is None for a read or an upload.
+    ``provider``: ``openai``, ``azure``, ``groq``, ``anthropic``, ``bedrock``, ``gemini``, ``cohere``, ``mistral``, ``github`` or
+    ``http``. By default it is detected from the SDK and the URL.
     ``load``: a load, or a function of the HTTP request that returns one. By default input and output tokens are estimated from
     the request and from earlier responses, and plain HTTP has a load of 1.
     ``client``: the RateQueue client (default: the shared one). ``options``: those of :func:`ratequeue.acquire`;
@@ -72,7 +74,9 @@ def wrap(
 
     The lease is held until the response is read or closed. Token usage, rate-limit headers and retryable 429s are reported to
     the server. If the lease is billed, a chat stream asks for its usage, and the added chunk is hidden. A request raises the
-    errors of :func:`ratequeue.acquire`, which the SDK does not retry.
+    errors of :func:`ratequeue.acquire`, which the SDK does not retry. Unless a budget caused them, :class:`Rejected`,
+    :class:`WaitTimeout` and :class:`QueueFull` are also the SDK's ``RateLimitError``. During a provider's outage, a request
+    without a ``timeout`` is sent and gets the provider's response, whereas one with a ``timeout`` waits.
 
     Raises :class:`ConfigurationError` for an unsupported client or an invalid argument.
     """
@@ -111,7 +115,8 @@ def wrap_pool(
     left it starts over, up to ``max_retries`` times. A deployment that fails twice in a row comes last until a probe succeeds.
     Only requests that generate or embed are pooled; the others, such as files and batches, use the first client.
 
-    Raises :class:`ConfigurationError` for unsupported clients or an invalid argument.
+    Raises :class:`ConfigurationError` for unsupported clients, two clients with the same URL and credentials, or an invalid
+    argument.
     """
     # Imported on first use, to keep httpx out of "import ratequeue".
     from .._async.pool import AsyncRouter
@@ -157,7 +162,9 @@ def wrap_pool(
         )
         return front
 
-    pooled: T = pool({name: limit(target, policies[name]) for name, target in targets.items()})
+    limited = {name: limit(target, policies[name]) for name, target in targets.items()}
+    duplicates.check_distinct(targets)
+    pooled: T = pool(limited)
     return pooled
 
 

@@ -13,7 +13,8 @@ from .._core.durations import seconds
 from .._core.log import log, warn_once
 from .._core.state import Core
 from .._providers.profiles import data
-from . import controls, httpx_like, isolation
+from ..errors import RateQueueError
+from . import controls, httpx_like, isolation, sdk_errors
 from .attempt import Attempt
 from .health import Health
 from .policy import Policy
@@ -153,18 +154,25 @@ class Deployments:
         timeout = plan.options.get("timeout")
         return {**plan.options, "timeout": FAILOVER_WAIT if timeout is None else min(seconds(timeout), FAILOVER_WAIT)}
 
+    def adopt(self, error: RateQueueError, options: Any) -> None:
+        """Makes the error of a request's acquire also one of the SDK."""
+        request = httpx_like.library(self.first._client).Request("POST", self.first._prepare_url(options.url))
+        sdk_errors.adopt(error, self.package, request)
+
     def is_retryable(self, error: Optional[BaseException]) -> bool:
         """Returns True for an error of the SDK that may not recur, even at the same deployment."""
-        sdk = sys.modules[self.package]
-        if isinstance(error, sdk.APIStatusError):
-            return bool(error.status_code in data()["pools"]["retryable"] or error.status_code >= 500)
-        return isinstance(error, sdk.APIConnectionError)
+        if (status := self._status(error)) is not None:
+            return status in data()["pools"]["retryable"] or status >= 500
+        return isinstance(error, sys.modules[self.package].APIConnectionError)
 
     def concerns_deployment(self, error: Exception) -> bool:
         """Returns True for an error of the SDK that another deployment may not have."""
+        return self.is_retryable(error) or self._status(error) in data()["pools"]["misconfigured"]
+
+    def _status(self, error: Any) -> Optional[int]:
+        """Returns the status with which a deployment has responded. RateQueue's own errors may also have one."""
         is_status = isinstance(error, sys.modules[self.package].APIStatusError)
-        status = getattr(error, "status_code", None) if is_status else None
-        return self.is_retryable(error) or status in data()["pools"]["misconfigured"]
+        return int(error.status_code) if is_status and not isinstance(error, RateQueueError) else None
 
 
 def _texts(headers: Mapping[str, Any]) -> dict[str, str]:

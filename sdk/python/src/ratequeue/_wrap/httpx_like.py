@@ -13,7 +13,6 @@ from .._core.feedback import Ending
 from .._providers.response import ProviderResponse
 from .._providers.stream_usage import UsageFilter
 from ..errors import RateQueueError
-from . import sdk_errors
 from .idle import ReadAhead
 from .outgoing import Changes, Outgoing
 from .patches import shallow_copy
@@ -57,14 +56,14 @@ def changed(request: Any, changes: Optional[Changes]) -> Any:
     return copy
 
 
-def plan(policy: Policy, request: Any, streamed: bool = False) -> Outgoing:
+def plan(policy: Policy, request: Any) -> Outgoing:
     httpx = library(request)
     try:
         body = request.content
     except httpx.RequestNotRead:
         # A redirected request has its bytes only as a stream. Any other stream is an upload that must not be consumed here.
         body = b"".join(request.stream) if isinstance(request.stream, httpx.ByteStream) else b""
-    return policy.plan(request, request.method, str(request.url), body, _form_model(request.stream), streamed)
+    return policy.plan(request, request.method, str(request.url), body, _form_model(request.stream))
 
 
 def _form_model(stream: Any) -> Optional[str]:
@@ -126,14 +125,6 @@ class Departure:
             httpx.LocalProtocolError,
         )
         return "unsent" if isinstance(error, unsent) else "broken" if isinstance(error, Exception) else "closed"
-
-
-def prevent_sdk_retry(error: RateQueueError, policy: Policy, request: Any) -> None:
-    """Adapts an error to the SDK that sent the request. Both SDKs identify themselves with this header."""
-    if policy.sdk is not None or "x-stainless-lang" in request.headers:
-        by_headers = "anthropic-version" in request.headers or "Anthropic" in request.headers.get("user-agent", "")
-        anthropic = policy.sdk in ("anthropic", "bedrock") or by_headers
-        sdk_errors.adopt(error, "anthropic" if anthropic else "openai")
 
 
 class Decoder:

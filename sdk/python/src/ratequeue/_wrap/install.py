@@ -4,6 +4,7 @@
     aiohttp         ClientSession._request, before the session's timeout starts
     urllib3         HTTPConnectionPool.urlopen, which calls itself for each retry; requests and boto3 use it
     botocore, aiobotocore, anthropic   the methods that sign for AWS, so that a request can be signed again after its wait
+    requests, botocore, google-genai, azure-core   the methods that would retry RateQueue's errors, or report them as their own
 
 The hooks are on the classes, so they also apply to clients that already exist. RateQueue's own requests use none of these.
 The large packages are hooked only once the application imports them.
@@ -11,7 +12,6 @@ The large packages are hooked only once the application imports them.
 
 from __future__ import annotations
 
-import contextlib
 import importlib
 import sys
 import threading
@@ -21,12 +21,13 @@ from typing import TYPE_CHECKING, Any, Callable, Optional, Union
 from .. import _limited
 from .._core.wire import Load
 from .._cost import Cost
+from .._providers.addresses import Address
 from .._release_info import OnRelease
-from ..errors import ConfigurationError, RateQueueError
-from . import routes, signing
+from ..errors import ConfigurationError
+from . import routes, signing, unwrapping
 from .imports import ImportWatch
 from .patches import Patch
-from .policy import Policy
+from .policy import Policy, ResourceOf
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -34,8 +35,9 @@ if TYPE_CHECKING:
     from .._async.client import AsyncClient
     from .._sync.client import Client
 
+_GENAI, _AZURE = "google.genai._api_client", "azure.core.pipeline.transport._aiohttp"
 _EAGER = ("httpx", "httpx2", "urllib3")
-_LAZY = ("aiohttp", "requests.adapters", "botocore.endpoint", "aiobotocore.endpoint", "anthropic")
+_LAZY = ("aiohttp", "requests.adapters", "botocore.endpoint", "aiobotocore.endpoint", "anthropic", _GENAI, _AZURE)
 _lock = threading.RLock()
 _patches: dict[object, Patch] = {}
 
@@ -43,13 +45,13 @@ _patches: dict[object, Patch] = {}
 class Installation:
     """The URLs of one call of :func:`install`. As a context manager, it uninstalls them on exit."""
 
-    def __init__(self, entries: Mapping[routes.Address, Policy]) -> None:
+    def __init__(self, entries: routes.Table) -> None:
         self._entries = entries
 
     def uninstall(self) -> None:
         """Stops limiting these URLs, except those that a later call has replaced. Requests under way keep their leases."""
         with _lock:
-            routes.table = {url: policy for url, policy in routes.table.items() if self._entries.get(url) is not policy}
+            routes.table = {url: entry for url, entry in routes.table.items() if self._entries.get(url) is not entry}
             if not routes.table:
                 _watch.stop()
                 for patch in _patches.values():
@@ -63,7 +65,7 @@ class Installation:
 
 
 def install(
-    resources: Mapping[str, str],
+    resources: Mapping[str, Optional[ResourceOf]],
     /,
     *,
     provider: Optional[str] = None,
@@ -77,9 +79,12 @@ def install(
 
         ratequeue.install({"https://api.openai.com": "openai/{model}"})
 
-    ``resources``: resource names by URL prefix. The longest prefix wins, by origin and whole path segments. A later call
-    replaces the entries for the same URLs. The other arguments are those of :func:`wrap`. A function for ``load`` or ``lane``
-    gets a request with ``method``, ``url``, ``headers`` and ``content``.
+    ``resources``: a resource name or a function, as for :func:`wrap`, by URL prefix. None exempts a prefix. The longest prefix
+    wins, by origin and whole path segments. A later call replaces the entries for the same URLs. The other arguments are those
+    of :func:`wrap`. A function gets a request with ``method``, ``url``, ``headers`` and ``content``.
+
+    An entry for a provider's global host also covers its regional hosts, and the base URL in its SDK's environment variable,
+    such as ``OPENAI_BASE_URL``, unless those have an entry of their own.
 
     It covers httpx, httpx2, aiohttp and urllib3 (requests, boto3), including clients that already exist. A request takes one
     lease per resource, also through a wrapped client, whose settings then apply.
@@ -89,13 +94,16 @@ def install(
     """
     if not isinstance(resources, Mapping) or not resources:
         raise ConfigurationError('install: expected a dict such as {"https://api.openai.com": "openai/{model}"}')
-    entries = {}
+    entries: dict[Address, Union[Policy, routes.Exemption]] = {}
     for url, resource in resources.items():
         address = routes.prefix(url)
         if address in entries:
             raise ConfigurationError(f"install: {url!r} is given twice, in different spellings")
-        entries[address] = Policy("install", resource, load, provider, client, options, cost, on_release)
-        entries[address].installed = True
+        if resource is None:
+            entries[address] = routes.Exemption()
+        else:
+            entries[address] = policy = Policy("install", resource, load, provider, client, options, cost, on_release)
+            policy.installed = True
 
     # All are checked before any is applied, so that a failure changes nothing.
     modules = [*_EAGER, *(name for name in _LAZY if name in sys.modules)]
@@ -145,17 +153,24 @@ def _hooks(module: str) -> Iterator[Patch]:
 
         yield Patch(module, "HTTPConnectionPool.urlopen", urllib3_like.PARAMETERS, urllib3_like.hook)
     elif module == "requests.adapters":
-        yield Patch(module, "HTTPAdapter.send", [], _hook_requests)
+        yield Patch(module, "HTTPAdapter.send", [], unwrapping.hook_send)
     elif module == "botocore.endpoint":
         yield Patch(module, "Endpoint.create_request", [], signing.hook_create_request)
         yield Patch("botocore.httpsession", "URLLib3Session.send", ["request"], _hook_botocore)
-    # The requests of these two are limited in any case, so a version without the classes is no error.
+    # The requests of the others are limited in any case, so a version without the classes is no error.
     elif module == "aiobotocore.endpoint" and "aiobotocore.httpsession" in sys.modules:
         yield Patch(module, "AioEndpoint.create_request", [], signing.hook_async_create_request)
         yield Patch("aiobotocore.httpsession", "AIOHTTPSession.send", ["request"], _hook_aiobotocore)
     elif module == "anthropic" and hasattr(sys.modules[module], "AnthropicBedrock"):
         yield Patch(module, "AnthropicBedrock._prepare_request", ["request"], blocking.hook_signing)
         yield Patch(module, "AsyncAnthropicBedrock._prepare_request", ["request"], asynchronous.hook_signing)
+    elif module == _GENAI and hasattr(getattr(sys.modules[module], "BaseApiClient", None), "_async_request_once"):
+        yield Patch(module, "BaseApiClient._request_once", [], unwrapping.hook_attempt)
+        yield Patch(module, "BaseApiClient._request", [], unwrapping.hook_send)
+        yield Patch(module, "BaseApiClient._async_request_once", [], unwrapping.hook_async_attempt)
+        yield Patch(module, "BaseApiClient._async_request", [], unwrapping.hook_async_send)
+    elif module == _AZURE and hasattr(sys.modules[module], "AioHttpTransport"):
+        yield Patch(module, "AioHttpTransport.send", [], unwrapping.hook_async_send)
 
 
 def _imports(module: str) -> bool:
@@ -166,26 +181,9 @@ def _imports(module: str) -> bool:
     return True
 
 
-@contextlib.contextmanager
-def _own_errors() -> Iterator[None]:
-    """Undoes a library's conversion of RateQueue's errors into connection errors, which its callers would retry."""
-    try:
-        yield
-    except Exception as error:
-        causes = (*error.args, getattr(error, "kwargs", {}).get("error"))
-        own = next((cause for cause in causes if isinstance(cause, RateQueueError)), None)
-        if own is None:
-            raise
-        raise own from None
-
-
-def _hook_requests(send: Any) -> Any:
-    return _own_errors()(send)
-
-
 def _hook_botocore(send: Any) -> Any:
     def sending(session: Any, request: Any) -> Any:
-        with _own_errors(), signing.sending(request):
+        with unwrapping.own_errors(), signing.sending(request):
             return send(session, request)
 
     return sending
@@ -193,7 +191,7 @@ def _hook_botocore(send: Any) -> Any:
 
 def _hook_aiobotocore(send: Any) -> Any:
     async def sending(session: Any, request: Any) -> Any:
-        with _own_errors(), signing.sending(request):
+        with unwrapping.own_errors(), signing.sending(request):
             return await send(session, request)
 
     return sending

@@ -17,6 +17,7 @@ from .controls import Controls
 
 class Layer(NamedTuple):
     policy: object
+    """The ``key`` of the layer's policy."""
     options: Mapping[str, Any]
     controls: Controls
     """The headers that the layer has removed from the request."""

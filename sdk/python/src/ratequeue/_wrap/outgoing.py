@@ -91,6 +91,8 @@ class Outgoing:
         return proxies.WITHHELD in self._headers
 
     def _marker(self, is_repeatable: bool) -> dict[str, str]:
+        if self.attempt is not None and self.attempt.is_off:
+            return {}
         withholds = self._is_marked or (is_repeatable and proxies.may_be_proxy(self._url) and self._could_name_tenant)
         return {proxies.WITHHELD: "1"} if withholds else {}
 
@@ -104,7 +106,7 @@ class Outgoing:
         attempt = self.attempt
         if attempt is None or attempt.learned is None or not attempt.is_billed or not attempt.exchange.reads_usage:
             return None
-        if self._was_usage_rejected or attempt.learned.rejects_stream_options:
+        if self._was_usage_rejected or attempt.learned.rejects_stream_options or attempt.is_off:
             return None
         return stream_usage.options_for(attempt.request, self._url, self._headers)
 

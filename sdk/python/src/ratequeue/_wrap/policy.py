@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
+import inspect
 import io
-import re
 from collections.abc import Mapping
 from contextvars import copy_context
-from typing import Any, NamedTuple, Optional
+from typing import Any, Callable, NamedTuple, Optional, Union
 from urllib.parse import urlsplit
 
 from .. import _limited
-from .._core.log import warn_once
-from .._core.names import example_of, has_model, needs_model, with_lane, with_model
+from .._core.names import example_of, has_model, needs_model, with_lane
 from .._core.wire import check_load, check_name
 from .._cost import Cost
 from .._providers import bedrock, profiles
@@ -21,14 +20,17 @@ from ..errors import ConfigurationError
 from . import context, controls, layers, proxies
 from .attempt import Attempt, Terms
 from .outgoing import Outgoing
+from .patches import shallow_copy
 
 ERROR_BODY_MAX = 64 << 10
 """Bytes that are read of an error body that the application discards."""
-_SDK_AGENT = re.compile("(?:Async)?(?:Azure)?(OpenAI|Anthropic)")
+
+ResourceOf = Union[str, Callable[[Any, Optional[str]], Optional[str]]]
+"""A resource name, or a function of an HTTP request and its model that returns a name, or None for no lease."""
 
 
 class Request(NamedTuple):
-    """The argument of a function for ``load`` or ``lane``, for the libraries that have no request object."""
+    """The argument of a function for the resource, ``load`` or ``lane``, for the libraries that have no request object."""
 
     method: str
     url: str
@@ -56,7 +58,7 @@ class Policy:
     def __init__(
         self,
         caller: str,
-        resource: str,
+        resource: ResourceOf,
         load: Optional[_limited.LoadOf],
         provider: Optional[str],
         client: Any,
@@ -66,7 +68,10 @@ class Policy:
     ) -> None:
         if isinstance(resource, (list, tuple)):
             raise ConfigurationError(f"{caller} takes one resource. For several deployments, use ratequeue.wrap_pool")
-        check_name(example_of(resource))
+        if callable(resource):
+            _limited.check_callback("resource", resource)
+        else:
+            check_name(example_of(resource))
         if load is not None and not callable(load):
             check_load("load", load)
         if provider is not None:
@@ -87,7 +92,16 @@ class Policy:
         self.pooled = False
         """True for a member of a pool, which may be handed the lease for a request."""
         self.installed = False
-        """True for a URL of ``install``, where only a request's headers show which SDK sent it."""
+        """True for a URL of ``install``."""
+        self.key = object()
+        """Identifies the policy, and the copies that :meth:`standing_for` makes."""
+        self._global_url: Optional[str] = None
+
+    def standing_for(self, global_url: str) -> Policy:
+        """Returns the policy for one request to another address of a provider."""
+        policy: Policy = shallow_copy(self)
+        policy._global_url = global_url
+        return policy
 
     def client(self, kind: type[Any], shared: Any) -> Any:
         """Returns the RateQueue client of a kind, blocking or asyncio. ``shared`` returns that kind's shared client."""
@@ -101,15 +115,16 @@ class Policy:
         if self._provider is not None:
             return self._provider
         detected = profiles.detect(url)
-        # Any other request to Bedrock has had a load of 1, for which its resource may have been sized.
-        if (
-            detected == "http"
-            and (self.installed or has_model(self._resource))
-            and bedrock.model_in(urlsplit(url).path)
-        ):
-            return "bedrock"
-        if self.installed and detected == "http" and (sdk := _SDK_AGENT.match(user_agent)):
-            return sdk[1].lower()
+        if self._global_url is not None and detected in ("http", "openai"):
+            at_global_host = profiles.detect(self._global_url)
+            if detected == "http" or profiles.named(at_global_host)["format"] == "openai":
+                detected = at_global_host
+        if detected == "http":
+            # Any other request to Bedrock has had a load of 1, for which its resource may have been sized.
+            is_by_model = self.installed or callable(self._resource) or has_model(self._resource)
+            if is_by_model and bedrock.model_in(urlsplit(url).path):
+                return "bedrock"
+            return self.sdk or profiles.detect_by_agent(user_agent)
         # The URL may refine an SDK's provider, as for Groq behind the OpenAI SDK.
         return detected if self.sdk is None or (self.sdk == "openai" and detected in ("azure", "groq")) else self.sdk
 
@@ -120,31 +135,33 @@ class Policy:
     def _profile(self, original: Any, url: str) -> profiles.Profile:
         return profiles.named(self.provider(url, str(original.headers.get("user-agent", ""))))
 
-    def plan(
-        self,
-        original: Any,
-        method: str,
-        url: str,
-        body: bytes,
-        form_model: Optional[str] = None,
-        streamed: bool = False,
-    ) -> Outgoing:
-        """Plans a request. It has no attempt if the resource name needs a model, and the request has none."""
+    def plan(self, original: Any, method: str, url: str, body: bytes, form_model: Optional[str] = None) -> Outgoing:
+        """Plans a request. It has no attempt if it has no resource, or lacks the model that the resource name needs."""
         encoding, length = (str(original.headers.get(name, "")) for name in ("content-encoding", "content-length"))
-        parts = (method, url, body, form_model, encoding, streamed, length)
+        parts = (method, url, body, form_model, encoding, length)
         request, found = ProviderRequest(self._profile(original, url), *parts), controls.find(original.headers)
-        is_limited = not needs_model(self._resource) or request.model_or_stand_in is not None
-        terms = self._terms(original, url, found, is_limited)
-        resource = with_lane(self._resource, terms.options["lane"]) if is_limited else None
-        if resource is None or (has_model(resource) and _has_invalid_optional_model(request, resource)):
-            self._warn_without_model(request)
-            return Outgoing(self, url, original.headers, found, terms, None)
+        is_undetected = self._provider is None and request.profile is profiles.named("http")
+        provider = self._provider_for_tokens(url) if is_undetected else "http"
+        for_tokens = None if provider == "http" else ProviderRequest(profiles.named(provider), *parts)
+
+        template = self._template(original, for_tokens or request)
+        terms = self._terms(original, url, found, is_limited=template is not None)
+        if template is None:
+            return Outgoing(self.key, url, original.headers, found, terms, None)
         load = None if self._load is None else _limited.load_of(self._load, (original,), {})
-        attempt = Attempt(request, resource, load, terms)
-        is_plain = load is None and self._provider is None and not request.format
-        if is_plain and (provider := profiles.detect(url, "detect_for_tokens")) != "http":
-            attempt.for_tokens = ProviderRequest(profiles.named(provider), *parts)
-        return Outgoing(self, url, original.headers, found, terms, attempt)
+        attempt = Attempt(request, with_lane(template, terms.options["lane"]), load, terms, for_tokens=for_tokens)
+        attempt.is_undetected = is_undetected and load is None
+        return Outgoing(self.key, url, original.headers, found, terms, attempt)
+
+    def _provider_for_tokens(self, url: str) -> str:
+        own = profiles.detect(url, "detect_for_tokens")
+        return profiles.detect(self._global_url, "detect_for_tokens") if own == "http" and self._global_url else own
+
+    def _template(self, original: Any, request: ProviderRequest) -> Optional[str]:
+        """Returns the resource name with its placeholders, or None if the request takes no lease."""
+        resource = self._resource
+        name = _checked_choice(resource(original, request.model_or_unknown)) if callable(resource) else resource
+        return None if name is None or (needs_model(name) and request.model_or_unknown is None) else name
 
     def _terms(self, original: Any, url: str, found: Mapping[str, str], is_limited: bool) -> Terms:
         """Combines an outer layer's tenant, the policy's options, those of ``options`` and the request's headers."""
@@ -164,22 +181,18 @@ class Policy:
             options["metadata"] = {**(inherited.get("metadata") or {}), **(options.get("metadata") or {})}
         return Terms(options, named, on_release, self._cost, copy_context() if on_release or self._cost else None)
 
-    def _warn_without_model(self, request: ProviderRequest) -> None:
-        if request.method == "POST":
-            # Two warnings, so that a file upload does not suppress the one for a prompt.
-            kind, resource = "prompt" if request.has_prompt else "request", self._resource
-            warn_once((kind, resource), "a %s has no model for %r, so it is not limited", kind, resource)
-
 
 def _without_function(options: Mapping[str, Any]) -> dict[str, Any]:
     return {**options, "lane": None if callable(options.get("lane")) else options.get("lane")}
 
 
-def _has_invalid_optional_model(request: ProviderRequest, resource: str) -> bool:
-    model = request.model
-    if model is not None and model.optional:
-        try:
-            check_name(with_model(resource, model.name))
-        except ConfigurationError:
-            return True
-    return False
+def _checked_choice(name: object) -> Optional[str]:
+    """Validates the result of a function for the resource. Only None means no lease, so that a mistake lifts no limit."""
+    if name is None:
+        return None
+    if isinstance(name, str) and name:
+        check_name(example_of(name))
+        return name
+    if inspect.iscoroutine(name):
+        name.close()
+    raise ConfigurationError(f"the function for the resource returned {name!r}: expected a name, or None for no lease")

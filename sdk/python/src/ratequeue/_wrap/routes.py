@@ -3,43 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import NamedTuple, Optional
-from urllib.parse import unquote, urlsplit
+from typing import Optional, Union
+from urllib.parse import urlsplit
 
-from .._core.log import warn_once
-from .._providers.profiles import is_within
+from .._providers import addresses, sites
+from .._providers.addresses import Address
 from ..errors import ConfigurationError
 from . import layers
 from .policy import Policy
 
-_PORTS = {"http": 80, "https": 443}
+
+class Exemption:
+    """An entry whose requests take no lease. Each is its own object, so that an installation recognizes its entries."""
 
 
-class Address(NamedTuple):
-    """A URL in a form in which equivalent spellings are equal."""
-
-    origin: tuple[str, str, int]
-    segments: tuple[str, ...]
-
-
-table: Mapping[Address, Policy] = {}
+Table = Mapping[Address, Union[Policy, Exemption]]
+table: Table = {}
 """Replaced and never modified, so that a request reads it without a lock."""
-
-
-def _address(url: str) -> Optional[Address]:
-    try:
-        parts = urlsplit(url)
-        host = parts.hostname or ""
-        host = host if host.isascii() else host.encode("idna").decode()
-        origin = (parts.scheme, host.rstrip("."), parts.port or _PORTS[parts.scheme])
-    except (KeyError, ValueError):
-        return None
-    return Address(origin, tuple(unquote(segment) for segment in parts.path.split("/") if segment)) if host else None
 
 
 def prefix(url: str) -> Address:
     """Parses a key of ``install``. Raises :class:`ConfigurationError` if no request could be below it."""
-    address = _address(url) if isinstance(url, str) else None
+    address = addresses.parse(url) if isinstance(url, str) else None
     if address is not None and "@" not in urlsplit(url).netloc and not any(each in url for each in "?#*{ "):
         return address
     # A query or user information may be a credential.
@@ -51,23 +36,19 @@ def prefix(url: str) -> Address:
 
 
 def find(url: str) -> Optional[Policy]:
-    """Returns the policy of the longest prefix of a URL, unless an outer library has applied it to this request."""
-    routes, address = table, _address(url)
+    """Returns the policy of a URL, unless the URL is exempt or an outer library has applied that policy to this request."""
+    routes, address = table, addresses.parse(url)
     if address is None:
         return None
-    origin, segments = address
-    matches = [each for each in routes if each.origin == origin and each.segments == segments[: len(each.segments)]]
-    if not matches:
-        _warn_about_subdomain(origin[1], {each.origin[1] for each in routes})
-        return None
-    policy = routes[max(matches, key=lambda each: len(each.segments))]
-    return None if layers.has_passed(policy) else policy
+    entry = _longest_prefix(routes, address)
+    if entry is None:
+        for derived in sites.derived(url, address, {each.origin for each in routes}):
+            if (entry := _longest_prefix(routes, derived)) is not None:
+                entry = entry.standing_for(derived.url) if isinstance(entry, Policy) else entry
+                break
+    return entry if isinstance(entry, Policy) and not layers.has_passed(entry.key) else None
 
 
-def _warn_about_subdomain(host: str, installed: set[str]) -> None:
-    """An SDK may choose a host such as ``eu.api.openai.com`` itself. Its quota may be separate, so it stays unlimited."""
-    parent = next((each for each in installed if is_within(host, each)), None)
-    if parent is not None and host not in installed and not layers.outer():
-        warn_once(
-            host, "requests to %s are not limited: install has %s, but not its subdomains. Add the URL", host, parent
-        )
+def _longest_prefix(routes: Table, address: Address) -> Union[Policy, Exemption, None]:
+    matches = [each for each in routes if address.is_below(each)]
+    return routes[max(matches, key=lambda each: len(each.segments))] if matches else None

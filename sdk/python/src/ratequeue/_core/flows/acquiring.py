@@ -34,7 +34,7 @@ def first_send(core: Core, request: AcquireRequest, choice: Optional[OnUnavailab
         if isinstance(choice, Local) or now < applies_until(core, request, choice):
             return None
         budget = min(budget, OUTAGE_AFTER)
-    if now >= core.nodes.probe_at or core.placements.splits(request):
+    if core.settings.is_off or now >= core.nodes.probe_at or core.placements.splits(request):
         return None
     http, timeout = request.http(0), max(retry.attempt_timeout(budget, 0), retry.ATTEMPT_TIMEOUT_MIN)
     return Send(core.nodes.first(http.subject), http, timeout, _call(core, request, now, budget, choice != "deny"))

@@ -16,6 +16,8 @@ from ..state import Core
 
 def definition(core: Core, resource: str, fresh: bool = False) -> Flow[Optional[View]]:
     """Returns a resource. Unless it must be ``fresh``, only the first use waits for the server."""
+    if core.settings.is_off:
+        return {"name": resource, "limits": {}}
     if fresh:
         if isinstance((yield from read_limits(core, resource)), NotFound):
             # The next acquire may create it from a template.
