@@ -4,12 +4,13 @@
 #   test   the quick tests
 #   order reverse|SEED [NAME...]  the quick tests, or test/NAME.test.ts, in reverse or shuffled by a number
 #   slow   leader loss under load, and one program with and without install
-#   versions  that program on the oldest SDKs, and beside OpenTelemetry and msw
+#   versions  that program on the oldest SDKs and beside OpenTelemetry and msw; spans; install on newer Node.js
 #   package  the packed tarball on Node.js, Deno and Bun
 #   workerd  the packed tarball in the runtime of Cloudflare Workers
 #   prepare  install the dependencies and generate the provider data
 #   build  compile the tests and bench/ into build/
 #   bench  build, and install the libraries that the benchmark compares with
+#   frameworks  build, and install the SDKs that sdk/python/check.sh frameworks tests
 # The server binary is RATEQUEUE_BIN, or target/debug/ratequeue of this repository.
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -78,7 +79,7 @@ versions)
   require_binary
   build
   install test/versions
-  node --test --test-reporter=spec --test-timeout=900000 build/test/versions/*.test.js
+  node --test --test-reporter=spec --test-concurrency=1 --test-timeout=900000 build/test/versions/*.test.js
   ;;
 package)
   require_binary
@@ -98,5 +99,9 @@ bench)
   build
   install bench/peers
   ;;
-*) fail "usage: check.sh lint|test|order|slow|versions|package|workerd|prepare|build|bench" 2 ;;
+frameworks)
+  build
+  install test/frameworks
+  ;;
+*) fail "usage: check.sh lint|test|order|slow|versions|package|workerd|prepare|build|bench|frameworks" 2 ;;
 esac

@@ -53,6 +53,8 @@ export interface Terms {
   priced_by?: readonly string[] | undefined;
   /** The budgets that another lease has charged for this request. */
   paid?: readonly string[] | undefined;
+  /** Does not wait out a provider's outage, so that the program gets the provider's own error. */
+  try_in_outage?: true | undefined;
 }
 
 export interface PoolOptions extends AcquireOptions {
@@ -97,6 +99,7 @@ export class Acquisition {
   /** The resource or the pool, for messages. */
   readonly name: string;
   readonly lane: string;
+  readonly priority: number;
   readonly load: Load;
   readonly timeoutMs: number;
   readonly ttlMs: number | undefined;
@@ -104,7 +107,6 @@ export class Acquisition {
   key: string;
   /** True if the caller chose the key, which must then name at most one lease. */
   readonly #hasGivenKey: boolean;
-  readonly #priority: number | undefined;
   #call: Call;
   readonly #onWait: AcquireOptions["onWait"];
   /** The lease or queue position that the server holds for this acquire. */
@@ -144,14 +146,14 @@ export class Acquisition {
     this.ttlMs = ttlMs === undefined ? undefined : validate.checkDuration("ttlMs", ttlMs, 1);
     this.#deadline = this.began + this.timeoutMs + GRACE_MS;
     this.#onWait = options.onWait;
-    this.#priority = priority === undefined ? undefined : validate.checkInteger("priority", priority, 0, 9);
+    this.priority = priority === undefined ? PRIORITY : validate.checkInteger("priority", priority, 0, 9);
     const isPool = this.resources.length > 1;
     const body = {
       any_of: isPool ? this.resources : undefined,
       lane: options.lane == null ? undefined : this.lane,
       load: this.load,
       wait_ms: this.timeoutMs,
-      priority: this.#priority,
+      priority,
       ttl_ms: this.ttlMs,
       metadata: metadata === undefined ? undefined : validate.checkMetadata(metadata),
       ...options.terms,
@@ -213,7 +215,7 @@ export class Acquisition {
         throw error;
       }
     };
-    const queue = `${this.#priority ?? PRIORITY} ${this.lane}`;
+    const queue = `${this.priority} ${this.lane}`;
     const call = { resources, wholePool, queue, began, timeoutMs, signal, acquire };
     return new SplitAcquisition(cluster, call).run(windowMs);
   }
@@ -330,7 +332,7 @@ export class Acquisition {
   #join(leaseId: string): Waiter {
     const { batch } = this.#call;
     this.#call = { ...this.#call, batch: batch && { ...batch, group: leaseSubject(leaseId) } };
-    return this.polls.join(`${this.name} ${this.#priority ?? PRIORITY} ${this.lane}`, leaseId);
+    return this.polls.join(`${this.name} ${this.priority} ${this.lane}`, leaseId);
   }
 
   /** Sends the acquire once, with retries. */

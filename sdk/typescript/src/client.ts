@@ -2,14 +2,13 @@ import { Acquisition, HOLD_MS, type PoolOptions } from "./acquire.js";
 import { expectBlock, noteLimitedFetch, runInBlock } from "./blocks.js";
 import { Cluster } from "./cluster.js";
 import { dailyUsage } from "./daily-usage.js";
-import type { Deployment } from "./deployments.js";
 import { outwaitEarmarks } from "./earmarks.js";
 import { Blocked, ConfigurationError } from "./errors.js";
 import { Estimator } from "./estimator.js";
 import { Fallback } from "./fallback.js";
-import { type Fetch, type FetchOptions, type Layer, limitedFetch } from "./fetch.js";
+import { type Fetch, type FetchOptions, type FetchTarget, type Layer, limitedFetch } from "./fetch.js";
 import { Holder, holders, installExitHooks } from "./holder.js";
-import { type Installation, install } from "./install.js";
+import { type Installation, type InstallTable, install } from "./install.js";
 import { Lease } from "./lease.js";
 import { runWithOptions, withEnclosing } from "./options.js";
 import { LongPolls } from "./polls.js";
@@ -22,6 +21,7 @@ import { Resources } from "./resources.js";
 import { Settings } from "./settings.js";
 import { Templates } from "./templates.js";
 import { Cancellation } from "./time.js";
+import { traced } from "./tracing.js";
 import type {
   AcquireOptions,
   ClientOptions,
@@ -110,27 +110,32 @@ export class RateQueue implements AsyncDisposable {
    * Returns a `fetch` function that holds a lease for each request, and reports usage and the
    * provider's rate limits. `{model}` in the resource name is filled from the request body, and
    * `{lane}` with the request's lane, percent-encoded. A request without a lane fails, unless the name
-   * has a fallback, as in `{lane=default}`.
+   * has a fallback, as in `{lane=default}`. A function in place of the name chooses it for each request.
    *
    * Given deployments by resource name, it sends each request to the first that is free, and moves
    * on to another after a 401 to 404, 408, 429, 5xx or connection error. A deployment that fails twice
    * in a row comes last until a probe succeeds.
    */
-  fetch(resource: string | Readonly<Record<string, Deployment>>, options: FetchOptions = {}): Fetch {
+  fetch(resource: FetchTarget, options: FetchOptions = {}): Fetch {
     const layer = this.#layer(resource, options);
     return (input, init) => layer(globalThis.fetch, input, init);
   }
 
   /**
    * Limits every request of the global `fetch` below some URLs, as `fetch` does. `resources` has the
-   * resource names by URL prefix, and the longest prefix wins.
+   * resource names or functions by URL prefix. The longest prefix wins, and `null` exempts a URL. A provider's
+   * global host also covers its regional hosts, and the base URL in its SDK's environment variable.
    *
-   * Call it before you create the clients of `openai` and `@anthropic-ai/sdk`, which keep the
-   * `fetch` that they find.
+   * On Node.js, it also limits the clients that already exist. In other runtimes, call it before you create
+   * a client, because SDKs keep the `fetch` that they find.
    */
-  install(resources: Readonly<Record<string, string>>, options: FetchOptions = {}): Installation {
-    const layerOf = (resource: string) => this.#layer(resource, options, true);
-    return install(resources, layerOf, (message) => this.#cluster.warnOnce(message));
+  install(resources: InstallTable, options: FetchOptions = {}): Installation {
+    const cluster = this.#cluster;
+    return install(resources, {
+      layerOf: (resource) => this.#layer(resource, options, true),
+      // An SDK may hide the cause of a connection error.
+      onEscape: cluster.settings.isOff ? undefined : (message) => cluster.warnOnce(message),
+    });
   }
 
   /**
@@ -189,11 +194,7 @@ export class RateQueue implements AsyncDisposable {
     return this.close();
   }
 
-  #layer(
-    resource: string | Readonly<Record<string, Deployment>>,
-    options: FetchOptions,
-    isInstalled = false,
-  ): Layer {
+  #layer(resource: FetchTarget, options: FetchOptions, isInstalled = false): Layer {
     noteLimitedFetch();
     const acquire = (target: Target, each: PoolOptions) =>
       each.terms?.earmark
@@ -231,10 +232,11 @@ export class RateQueue implements AsyncDisposable {
       cancel,
     );
     const unsubscribe = acquisition.cutoff.watch(cancel, options.signal);
-    const grant =
+    const grant = traced(acquisition, options.signal, () =>
       choice === "deny"
         ? acquisition.run(retryTimeoutMs, HOLD_MS.max)
-        : this.#fallback.acquire(acquisition, choice, estimateBehind(options.load));
+        : this.#fallback.acquire(acquisition, choice, estimateBehind(options.load)),
+    );
     this.#pending.set(cancel, grant);
     try {
       return new Holder(this.#releases, await grant, acquisition.ttlMs);

@@ -11,6 +11,7 @@ import { Batcher } from "./batch.js";
 import type { Cutoff } from "./cutoff.js";
 import { messageOf, type RateQueueError, Unavailable } from "./errors.js";
 import { Nodes } from "./nodes.js";
+import { respondWhileOff } from "./off.js";
 import { Outages } from "./outages.js";
 import { Placements } from "./placements.js";
 import { Probes } from "./probes.js";
@@ -43,7 +44,7 @@ export interface Attempt {
   timeoutMs: number;
   key: string | undefined;
   ca: string | undefined;
-  /** Rejects only with the signal's reason. */
+  /** Rejects only with the signal's reason, or because the client is off. */
   result: Promise<Reply | NoReply>;
 }
 
@@ -177,8 +178,8 @@ export class Cluster {
   start(call: Call, limitMs: number, signal: Signal): Attempt {
     const url = this.nodes.first(call.subject);
     const timeoutMs = Math.max(limitMs, ATTEMPT_MS.min);
-    const { apiKey, ca } = this.settings;
-    const result = this.#batcher.send(url, call, timeoutMs, signal);
+    const { apiKey, ca, isOff } = this.settings;
+    const result = isOff ? respondWhileOff(call) : this.#batcher.send(url, call, timeoutMs, signal);
     return { url, sentAt: now(), timeoutMs, key: apiKey.value, ca: ca.value, result };
   }
 

@@ -20,10 +20,10 @@ export function takeControls(headers: Headers): Controls | undefined {
   return Object.fromEntries(found.map(([name, value]) => [name.slice(PREFIX.length), value]));
 }
 
-/** Returns the options that the headers set. Throws `ConfigurationError`, also if `enclosing` has another tenant. */
+/** Returns the options that the headers set. Throws `ConfigurationError`, also if the program has `stated` another tenant. */
 export function parseControls(
   { priority, lane, metadata }: Controls,
-  enclosing: Tenant = {},
+  stated: Tenant = {},
 ): Tenant & { priority?: number } {
   if (priority !== undefined && !/^\d$/.test(priority))
     throw invalid("RateQueue-Priority", priority, "0 to 9");
@@ -32,9 +32,9 @@ export function parseControls(
     ...(lane && { lane: parseLane(lane) }),
     ...(metadata && { metadata: parseMetadata(metadata) }),
   };
-  if (options.lane && enclosing.lane != null && encodeId(options.lane) !== encodeId(enclosing.lane))
-    throw conflict("RateQueue-Lane", "lanes", options.lane, enclosing.lane);
-  for (const [key, own] of Object.entries(enclosing.metadata ?? {})) {
+  if (options.lane && stated.lane != null && encodeId(options.lane) !== encodeId(stated.lane))
+    throw conflict("RateQueue-Lane", "lanes", options.lane, stated.lane);
+  for (const [key, own] of Object.entries(stated.metadata ?? {})) {
     const given = options.metadata && Object.hasOwn(options.metadata, key) ? options.metadata[key] : own;
     if (given !== own) throw conflict("RateQueue-Metadata", `values for ${key}`, given, own);
   }
@@ -43,7 +43,7 @@ export function parseControls(
 
 function conflict(header: string, what: string, given: unknown, own: unknown): ConfigurationError {
   return new ConfigurationError(
-    `The header ${header} and rq.options have different ${what}: "${given}" and "${own}". Remove one of them.`,
+    `The header ${header} and rq.options, rq.fetch or rq.install have different ${what}: "${given}" and "${own}". Remove one of them.`,
   );
 }
 

@@ -22,6 +22,16 @@ const SHARED = {
   parameter: new RegExp(`^(${PROVIDERS.pools.shared_parameters})$`, "i"),
 };
 
+/**
+ * The address and the headers with which a member of a pool is called.
+ * @internal
+ */
+export interface Destination {
+  template: string;
+  url: URL;
+  headers: Headers;
+}
+
 /** @internal */
 export class Member {
   readonly #base: URL;
@@ -51,6 +61,12 @@ export class Member {
     }
   }
 
+  get destination(): Destination {
+    const url = new URL(this.#base.origin + this.#path + this.#base.search);
+    url.searchParams.sort();
+    return { template: this.template, url, headers: this.#headers };
+  }
+
   /** Returns the length of the base URL's path if `url` is below it, and -1 otherwise. */
   match(url: URL): number {
     const isBelow = url.origin === this.#base.origin && `${url.pathname}/`.startsWith(`${this.#path}/`);
@@ -58,7 +74,7 @@ export class Member {
   }
 
   /** Rewrites a request that was addressed to `source` for this deployment. */
-  adopt(source: Member, url: URL, given: Headers, isolate = true): { url: URL; headers: Headers } {
+  adopt(source: Member, url: URL, given: Headers, isolate = true): Destination {
     const target = new URL(
       this.#base.origin + this.#path + url.pathname.slice(source.#path.length) + url.search,
     );
@@ -74,14 +90,36 @@ export class Member {
     }
     for (const [name, value] of this.#headers) headers.set(name, value);
     for (const [name, value] of this.#base.searchParams) target.searchParams.set(name, value);
-    return { url: target, headers };
+    return { template: this.template, url: target, headers };
   }
 }
 
 /** @internal */
 export function membersOf(pool: Readonly<Record<string, Deployment>>): Member[] {
   checkTarget(Object.keys(pool).map(exampleOf));
-  return Object.entries(pool).map(([name, deployment]) => new Member(name, deployment));
+  const members = Object.entries(pool).map(([name, deployment]) => new Member(name, deployment));
+  checkDistinct(members.map(({ destination }) => destination));
+  return members;
+}
+
+/**
+ * Throws `ConfigurationError` if two members would get the same request.
+ * @internal
+ */
+export function checkDistinct(destinations: readonly Destination[]): void {
+  for (const [index, { template, url, headers }] of destinations.entries()) {
+    const twin = destinations.find(
+      (other, at) =>
+        at < index &&
+        other.url.href === url.href &&
+        JSON.stringify([...other.headers]) === JSON.stringify([...headers]),
+    );
+    if (!twin) continue;
+    throw new ConfigurationError(
+      `The deployments ${twin.template} and ${template} have the same URL and credentials. A pool does not change ` +
+        "a request's model, so it would call one and bill the other. Use your framework's fallback for another model.",
+    );
+  }
 }
 
 /**

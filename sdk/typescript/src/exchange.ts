@@ -239,7 +239,10 @@ export class Exchange implements Work {
       counted_window_ms: countedWindowMs,
       unused: this.#isSent ? undefined : true,
       extended: this.#isSent ? undefined : this.lease.grant.mayBeExtended,
+      // Only a stated success raises an open quota.
+      outcome: "ok",
       ...feedbackFields(this.context.cluster, feedback),
+      overloaded: this.#attempt.isOverloaded || undefined,
     };
   }
 

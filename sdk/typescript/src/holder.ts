@@ -257,7 +257,8 @@ export class Holder implements Owner {
     }
     const release = new Release(this.cluster, view, report, this);
     this.#release = release;
-    const isDeferred = mayDefer && !report.outcome && !this.isLost && releases.accepts(view);
+    const isDeferred =
+      mayDefer && (report.outcome ?? "ok") === "ok" && !this.isLost && releases.accepts(view);
     this.releasing = isDeferred
       ? releases.sendInBackground(release, validUntil)
       : releases.send(release, validUntil);

@@ -7,6 +7,7 @@ export {
   Blocked,
   ConfigurationError,
   Conflict,
+  type ErrorDetails,
   IncompleteReport,
   LeaseLost,
   LoadTooLarge,
@@ -17,8 +18,8 @@ export {
   Unavailable,
   WaitTimeout,
 } from "./errors.js";
-export type { Fetch, FetchOptions } from "./fetch.js";
-export type { Installation } from "./install.js";
+export type { Fetch, FetchOptions, FetchTarget, RequestView, ResourceFunction } from "./fetch.js";
+export type { Installation, InstallTable } from "./install.js";
 export type { Lease } from "./lease.js";
 export { presets } from "./presets.js";
 export type { Resources } from "./resources.js";

@@ -1,8 +1,15 @@
-/** `rq.install`: replaces the global `fetch` by one that limits the requests below some URLs. */
+/**
+ * `rq.install`: limits the requests below some URLs, in the whole process.
+ *
+ * It replaces the global `fetch`. A client that was created earlier has kept the original function, so on Node.js
+ * `undici/` finds that client's requests one level lower, and hands them to the same layers.
+ */
 
 import { ConfigurationError } from "./errors.js";
-import type { Fetch, Layer } from "./fetch.js";
-import { marksOf } from "./marks.js";
+import type { Fetch, Layer, ResourceFunction } from "./fetch.js";
+import { processWide } from "./process-wide.js";
+import { HAS_UNDICI, isNativeFetch, watchUndici } from "./undici/index.js";
+import { checkPrefix, type Match, parseUrl, UrlTable } from "./url-table.js";
 import { isObject } from "./validate.js";
 
 /** The URLs of one call of `install`. */
@@ -11,27 +18,42 @@ export interface Installation extends Disposable {
   uninstall(): void;
 }
 
-interface Entry {
-  layer: Layer;
-  host: string;
-  /** Logs to the client that has installed the prefix. */
-  warnOnce(message: string): void;
+/** The resources by URL prefix. `null` exempts a URL. */
+export type InstallTable = Readonly<Record<string, string | ResourceFunction | null>>;
+
+/**
+ * The client that installs a table.
+ * @internal
+ */
+export interface Installer {
+  layerOf(resource: string | ResourceFunction): Layer;
+  /** Logs the error of a request that cannot be limited. Undefined if such a request may pass. */
+  onEscape: ((message: string) => void) | undefined;
 }
 
-/** The entries of the whole process, by prefix. */
-const entries = new Map<string, Entry>();
-/** The function that each replacement has replaced. */
-const replaced = new WeakMap<Fetch, Fetch>();
-/** The number of replacements that are still in place, and the function below the first. */
-const stack: { depth: number; bottom?: Fetch } = { depth: 0 };
+interface Entry extends Pick<Installer, "onEscape"> {
+  /** Undefined if the URL is exempt. */
+  layer: Layer | undefined;
+}
+
+const state = processWide("installed", () => ({
+  table: new UrlTable<Entry>(),
+  /** The function that each replacement has replaced. */
+  replaced: new WeakMap<Fetch, Fetch>(),
+  /** The functions that send a request at once, and never to a layer. */
+  direct: new WeakSet<Fetch>(),
+  /** The number of replacements that are still in place. */
+  depth: 0,
+  unwatch: undefined as (() => void) | undefined,
+}));
+const { table, replaced, direct } = state;
 
 /**
  * Returns true if `send` is an unknown wrapper, which may pass the request to an installed layer.
  * @internal
  */
 export function mayReachLayer(send: Fetch, input: Parameters<Fetch>[0]): boolean {
-  const next = replaced.get(send) ?? send;
-  return next !== stack.bottom && find(parse(input)) !== undefined;
+  return !direct.has(replaced.get(send) ?? send) && find(input)?.entry.layer !== undefined;
 }
 
 /** @internal */
@@ -40,48 +62,52 @@ export function urlOf(input: Parameters<Fetch>[0]): string {
 }
 
 /** @internal */
-export function install(
-  resources: Readonly<Record<string, string>>,
-  layerOf: (resource: string) => Layer,
-  warnOnce: Entry["warnOnce"],
-): Installation {
+export function install(resources: InstallTable, installer: Installer): Installation {
+  const own = entriesOf(resources, installer);
+  replaceFetch();
+  table.add(own);
+  if (HAS_UNDICI) state.unwatch ??= watchUndici(findForUndici);
+
+  const uninstall = () => {
+    table.remove(own);
+    if (!table.isEmpty) return;
+    state.unwatch?.();
+    state.unwatch = undefined;
+    // If another library has wrapped the replacement, that stays, and passes everything on.
+    const original = replaced.get(globalThis.fetch);
+    if (!original) return;
+    globalThis.fetch = original;
+    state.depth--;
+  };
+  return { uninstall, [Symbol.dispose]: uninstall };
+}
+
+function entriesOf(resources: InstallTable, { layerOf, onEscape }: Installer): Map<string, Entry> {
   if (!isObject(resources) || Object.keys(resources).length === 0) {
     throw new ConfigurationError(
       'install: expected an object such as { "https://api.openai.com": "openai/{model}" }.',
     );
   }
-  const own = new Map<string, Entry>();
+  const entries = new Map<string, Entry>();
   for (const [url, resource] of Object.entries(resources)) {
     const prefix = checkPrefix(url);
-    if (own.has(prefix))
+    if (entries.has(prefix))
       throw new ConfigurationError(`install: ${url} is given twice, in different spellings.`);
-    if (typeof resource !== "string")
-      throw new ConfigurationError(`install: expected a resource name for ${url}.`);
-    own.set(prefix, { layer: layerOf(resource), host: hostOf(new URL(url)), warnOnce });
+    // An unset variable is undefined, and must not exempt a URL.
+    if (resource !== null && typeof resource !== "string" && typeof resource !== "function")
+      throw new ConfigurationError(`install: expected a resource name, a function or null for ${url}.`);
+    entries.set(prefix, { layer: resource === null ? undefined : layerOf(resource), onEscape });
   }
-  replaceFetch();
-  for (const [prefix, entry] of own) entries.set(prefix, entry);
-
-  const uninstall = () => {
-    for (const [prefix, entry] of own) if (entries.get(prefix) === entry) entries.delete(prefix);
-    // If another library has wrapped the replacement, that stays, and passes everything on.
-    const original = entries.size === 0 && replaced.get(globalThis.fetch);
-    if (!original) return;
-    globalThis.fetch = original;
-    stack.depth--;
-  };
-  return { uninstall, [Symbol.dispose]: uninstall };
+  return entries;
 }
 
 function replaceFetch(): void {
   const inner = globalThis.fetch;
   if (replaced.has(inner)) return;
   const limited: Fetch = (...request) => {
-    const url = parse(request[0]);
-    const layer = find(url);
-    if (layer) return layer(inner, ...request);
-    if (url) warnAboutSubdomain(url, request[1]);
-    return inner(...request);
+    const match = find(request[0]);
+    const layer = match?.entry.layer;
+    return layer ? layer(inner, request[0], request[1], match.derived) : inner(...request);
   };
   // Bun's `fetch` has properties, and frameworks mark the one that they have wrapped.
   Object.assign(limited, inner);
@@ -89,68 +115,22 @@ function replaceFetch(): void {
     throw new ConfigurationError("install: cannot replace the global fetch. Pass rq.fetch to each client.");
   }
   replaced.set(limited, inner);
-  if (stack.depth++ === 0) stack.bottom = inner;
+  // On Node.js, the layers are also below every wrapper of the native function.
+  if (state.depth++ === 0 && (!HAS_UNDICI || isNativeFetch(inner))) direct.add(inner);
 }
 
-/** Returns a request's URL, unless it is invalid or nothing is installed. */
-function parse(input: Parameters<Fetch>[0]): URL | undefined {
-  const text = urlOf(input);
-  if (entries.size === 0) return undefined;
-  try {
-    return new URL(text);
-  } catch {
-    return undefined;
-  }
+function find(input: Parameters<Fetch>[0]): Match<Entry> | undefined {
+  const url = table.isEmpty ? undefined : parseUrl(urlOf(input));
+  return url && table.find(url);
 }
 
-/** Returns the layer of the longest prefix of a URL. */
-function find(parsed: URL | undefined): Layer | undefined {
-  if (!parsed) return undefined;
-  const url = normalized(parsed);
-  let longest = "";
-  for (const prefix of entries.keys())
-    if (url.startsWith(prefix) && prefix.length > longest.length) longest = prefix;
-  return entries.get(longest)?.layer;
-}
-
-/** An SDK may choose a host such as `eu.api.openai.com` itself. Its quota may be separate, so it stays unlimited. */
-function warnAboutSubdomain(url: URL, init: RequestInit | undefined): void {
-  // A marked request has passed `rq.fetch`.
-  if (marksOf(init ?? {})) return;
-  const host = hostOf(url);
-  const installed = [...entries.values()];
-  const parent = installed.find((each) => host.endsWith(`.${each.host}`));
-  if (!parent || installed.some((each) => each.host === host)) return;
-  parent.warnOnce(
-    `requests to ${host} are not limited: install has ${parent.host}, but not its subdomains. Add the URL.`,
-  );
-}
-
-function hostOf({ hostname }: URL): string {
-  return hostname.replace(/\.$/, "");
-}
-
-/** Returns the origin and the path, in one spelling and with a slash after each segment. */
-function normalized({ protocol, hostname, port, pathname }: URL): string {
-  const segments = pathname.split("/").filter(Boolean).map(normalizedSegment);
-  return [`${protocol}//${hostname.replace(/\.$/, "")}:${port}`, ...segments, ""].join("/");
-}
-
-function normalizedSegment(segment: string): string {
-  try {
-    return encodeURIComponent(decodeURIComponent(segment));
-  } catch {
-    return segment;
-  }
-}
-
-function checkPrefix(text: string): string {
-  if (/^https?:\/\/[^/@]+(\/|$)/i.test(text) && !/[?#*{ ]/.test(text) && URL.canParse(text)) {
-    return normalized(new URL(text));
-  }
-  // A query or user information may be a credential.
-  const shown = text.split("?")[0]?.split("@").pop();
-  throw new ConfigurationError(
-    `install: invalid URL "${shown}": expected a prefix such as https://api.openai.com, without a query, credentials or wildcards.`,
-  );
+function findForUndici(url: string) {
+  const match = find(url);
+  const layer = match?.entry.layer;
+  if (!layer) return undefined;
+  const limit = (send: Fetch, init: RequestInit) => {
+    direct.add(send);
+    return layer(send, url, init, match.derived);
+  };
+  return { limit, onEscape: match.entry.onEscape };
 }

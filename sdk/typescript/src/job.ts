@@ -50,11 +50,16 @@ export interface Granted {
 export type Reject = (error: unknown) => Response | Promise<Response>;
 
 /** Sends a request under a lease. Without a `load` in the options, it is estimated. */
-export function run(context: Context, route: Route, options: JobOptions, reject: Reject): Promise<Response> {
-  const began = now();
-  const acquired = route.maySkipLease
+export function run(
+  context: Context,
+  route: Route,
+  options: JobOptions,
+  reject: Reject,
+  acquired: Promise<Granted | undefined> = route.maySkipLease
     ? acquireIfCounted(context, route, options)
-    : acquire(context, [route], options);
+    : acquire(context, [route], options),
+): Promise<Response> {
+  const began = now();
   return acquired.then(async (granted) => {
     if (!granted) return route.send();
     const mayHaveExpired = route.hasSdkToken && now() - began >= STALE_AFTER_MS;
@@ -194,7 +199,7 @@ function needsNoPrice(routes: Route[], error: unknown): boolean {
 }
 
 /** Returns true if a resource that needs dimensions has rejected the load of 1 of a plain request. */
-export function needsTokens(route: Route, error: unknown): boolean {
+export function needsTokens(route: Route, error: unknown): error is ConfigurationError {
   // A request that only reads has already replaced that load with an empty one.
   return !onlyReads(route) && rejectsLoad(error);
 }

@@ -2,34 +2,33 @@
 
 import { checkOutsideBlock } from "./blocks.js";
 import { type Controls, parseControls, takeControls } from "./controls.js";
-import { addressed, type Member } from "./deployments.js";
-import { AuthError, messageOf, NotFound, RateQueueError } from "./errors.js";
-import type { Fetch, FetchOptions } from "./fetch.js";
-import { type Context, type JobOptions, needsTokens, type Route, run } from "./job.js";
+import { addressed, checkDistinct, type Member } from "./deployments.js";
+import { RateQueueError } from "./errors.js";
+import type { Fetch, FetchOptions, RequestView, ResourceFunction } from "./fetch.js";
+import { type Context, type JobOptions, type Route, run } from "./job.js";
 import type { Marks } from "./marks.js";
 import { currentScope, overridden, type Scope } from "./options.js";
-import { fill, needs } from "./placeholders.js";
+import { checkTemplate, fill, needs, uses } from "./placeholders.js";
+import { runPlain } from "./plain.js";
 import { Choice, runPool } from "./pool.js";
-import { modelIn } from "./providers/bedrock.js";
 import { type Body, NO_BODY, readBody, readForm } from "./providers/body.js";
 import { BILLING, detect, detectForTokens, type Provider, providerNamed } from "./providers/profile.js";
-import { Endpoint, type Model } from "./providers/request.js";
+import { Endpoint } from "./providers/request.js";
 import { withUsage } from "./providers/stream-usage.js";
 import { isProxy, WITHHELD } from "./proxies.js";
 import { rejection } from "./rejection.js";
 import { headersOf, methodOf, type Outgoing, requestIn, Sender, withContent } from "./sender.js";
-import { isResourceName } from "./validate.js";
+import { invalid } from "./validate.js";
 
 /** The checked arguments of one `rq.fetch`, or of one URL of `rq.install`. */
 export interface Policy extends Pick<FetchOptions, "load" | "cost" | "isolate" | "ignoreHeaders"> {
   context: Context;
-  /** The resource names, with their placeholders. */
-  templates: string[];
+  /** The resource names with their placeholders, or the function that chooses one. */
+  resource: string[] | ResourceFunction;
   /** Empty unless they are a pool. */
   members: Member[];
   provider: Provider | undefined;
   defaults: Scope;
-  usesModel: boolean;
   isInstalled: boolean;
 }
 
@@ -41,13 +40,18 @@ export class LimitedRequest {
   readonly #controls: Controls | undefined;
   readonly #userAgent: string;
   readonly #endpoint: Endpoint;
-  /** The endpoint to assume if the resource rejects the load of a plain request. */
+  /** True if neither the program nor the request shows which API it uses. */
+  readonly #isPlain: boolean;
+  /** The endpoint to assume for such a request, if its resource counts tokens. */
   readonly #forTokens: Endpoint | undefined;
   #body: Body = NO_BODY;
+  /** The resource names, with their placeholders. Empty until a function has chosen one. */
+  #templates: string[];
 
   constructor(
     private readonly policy: Policy,
     private readonly outgoing: Outgoing,
+    private readonly derived: URL | undefined,
   ) {
     const { input, init, url } = outgoing;
     this.#method = methodOf(input, init);
@@ -58,22 +62,23 @@ export class LimitedRequest {
     // The innermost layer resends the request to a proxy, so that no layer takes a second lease.
     this.#headers.delete(WITHHELD);
     this.#userAgent = this.#headers.get("user-agent") ?? "";
+    this.#templates = typeof policy.resource === "function" ? [] : policy.resource;
     this.#endpoint = this.#endpointOf(url);
-    const isPlain = !this.#endpoint.format && !policy.provider && policy.load === undefined;
-    const name = isPlain ? detectForTokens(url) : undefined;
+    this.#isPlain = !policy.provider && this.#endpoint.provider === providerNamed("http");
+    const name = this.#isPlain ? detectForTokens(url, derived) : undefined;
     this.#forTokens = name ? new Endpoint(providerNamed(name), this.#method, url) : undefined;
   }
 
   async send(next: Fetch, outer: Marks): Promise<Response> {
-    const { context, templates, defaults, ignoreHeaders, load, cost } = this.policy;
+    const { context, resource, defaults, ignoreHeaders, load, cost } = this.policy;
     const enclosing = currentScope();
     // An outer layer has removed the application's headers. For a proxy, it has added its own.
     const own = outer.controls && isProxy(this.outgoing.url.origin) ? {} : this.#controls;
     const controls = ignoreHeaders ? {} : { ...outer.controls, ...own };
     let scope: Scope;
     try {
-      const layers = [outer.tenant, defaults, enclosing, parseControls(controls, enclosing)];
-      scope = layers.reduce<Scope>(overridden, {});
+      const stated = overridden(defaults, enclosing);
+      scope = overridden(overridden(outer.tenant, stated), parseControls(controls, stated));
     } catch (error) {
       return this.#rejection(error);
     }
@@ -82,34 +87,45 @@ export class LimitedRequest {
 
     await this.#readBody(scope);
     const model = this.#endpoint.model(this.#body);
-    const lacksModel = !model && templates.some((template) => needs(template, "model"));
-    if (lacksModel && !this.#endpoint.work(this.#body)) {
-      // Two warnings, so that a file upload does not suppress the one for a prompt.
-      const message = `a ${this.#endpoint.kind ? "prompt" : "request"} has no model for ${templates.join(", ")}, so it is not limited.`;
-      if (this.#method === "POST") context.cluster.warnOnce(message);
-      return sender.send(this.outgoing);
+    const isUnnamed = model === undefined && (this.#forTokens ?? this.#endpoint).generates(this.#body);
+    const request = { method: this.#method, url: this.outgoing.url, body: this.#body.json };
+    const placeholder = isUnnamed ? BILLING.unknown_model : model;
+    try {
+      if (typeof resource === "function") this.#templates = chosenBy(resource, request, placeholder);
+    } catch (error) {
+      return this.#rejection(error);
     }
-    const { url } = this.outgoing;
-    const options: JobOptions = {
+    const isFree = placeholder === undefined && this.#templates.some((each) => needs(each, "model"));
+    if (isFree || this.#templates.length === 0) return sender.send(this.outgoing);
+
+    const terms = { paid: sender.paid, try_in_outage: scope.timeoutMs === undefined || undefined };
+    return this.#run(sender, {
       ...scope,
-      ...{ cost, enclosing, model: model?.name, signal: this.#signal, terms: { paid: sender.paid } },
-      load: typeof load === "function" ? load({ method: this.#method, url, body: this.#body.json }) : load,
-    };
-    return this.#run(
-      sender,
-      options,
-      lacksModel || (this.policy.usesModel && model?.optional === true),
-      model,
-    );
+      ...{ cost, enclosing, model, signal: this.#signal, terms },
+      load: typeof load === "function" ? load(request) : load,
+    });
+  }
+
+  get #usesModel(): boolean {
+    return this.#templates.some((template) => uses(template, "model"));
+  }
+
+  /** True if the resource may depend on the model. */
+  get #mayUseModel(): boolean {
+    return typeof this.policy.resource === "function" || this.#usesModel;
   }
 
   /** Reads as much of the body as the resource's name, the load and the callbacks need. */
   async #readBody({ listeners }: Scope): Promise<void> {
-    const { usesModel, load, cost } = this.policy;
+    const { load, cost } = this.policy;
     const { input, init } = this.outgoing;
     const endpoint = this.#forTokens ?? this.#endpoint;
     const mayHavePrompt = endpoint.kind !== undefined;
-    const needsModel = usesModel || endpoint.hasWorkInBody || (cost ?? listeners) !== undefined;
+    const needsModel =
+      this.#mayUseModel ||
+      this.#forTokens !== undefined ||
+      endpoint.hasWorkInBody ||
+      (cost ?? listeners) !== undefined;
     const type = this.#headers.get("content-type") ?? "";
     if (needsModel && !mayHavePrompt && /^multipart\//i.test(type) && !(init.body instanceof FormData)) {
       this.#body = await readForm(requestIn(input), init, this.#headers);
@@ -120,20 +136,15 @@ export class LimitedRequest {
     this.outgoing.content = this.#body.content;
   }
 
-  /** With `isOptional`, the request is sent without a lease if its model has no resource. */
-  #run(sender: Sender, options: JobOptions, isOptional: boolean, model: Model | undefined) {
-    const { context, templates } = this.policy;
-    let routes: Route[] = [];
-    let choices: Choice[] = [];
-    const reject = (error: unknown) => {
-      if (!isOptional || !isMissing(error, routes)) return this.#rejection(error);
-      const message = `a request's model has no resource ${templates.join(", ")}, so it is not limited`;
-      context.cluster.warnOnce(`${message}: ${messageOf(error)}`, message);
-      return sender.send(this.outgoing);
-    };
+  #run(sender: Sender, options: JobOptions) {
+    const { context } = this.policy;
+    const { lane, model } = options;
+    const reject = (error: unknown) => this.#rejection(error);
+    let routes: Route[];
+    let choices: Choice[];
     try {
-      const nameOf = (template: string, name = model?.name) =>
-        fill(template, { lane: options.lane, model: name }, BILLING.unknown_model);
+      const nameOf = (template: string, name = model) =>
+        fill(template, { lane, model: name }, BILLING.unknown_model);
       ({ routes, choices } = this.#routes(sender, nameOf));
       for (const { resource } of routes) checkOutsideBlock(context.cluster.settings, resource);
     } catch (error) {
@@ -146,29 +157,32 @@ export class LimitedRequest {
       const mayProbe = !Number(this.#headers.get("x-stainless-retry-count"));
       return runPool(context, { choices, options, mayProbe }, reject);
     }
-    const [only, forTokens] = [routes[0] as Route, this.#forTokens];
-    return run(context, only, options, (error) =>
-      forTokens && needsTokens(only, error)
-        ? run(context, this.#route(sender, only.resource, forTokens, this.outgoing), options, reject)
-        : reject(error),
-    );
+    const [route, forTokens] = [routes[0] as Route, this.#forTokens];
+    if (!this.#isPlain || options.load !== undefined) return run(context, route, options, reject);
+    const switched = forTokens && (() => this.#route(sender, route.resource, forTokens, this.outgoing));
+    const mayUseTokens = forTokens
+      ? (model ?? forTokens.kind) !== undefined
+      : model !== undefined && this.#usesModel;
+    return runPlain(context, { route, switched, mayUseTokens }, options, reject);
   }
 
   /** Returns the request's only route, or the routes and the choices of its pool. */
   #routes(sender: Sender, nameOf: (template: string, model?: string) => string) {
-    const { context, templates, members, isolate } = this.policy;
+    const { context, members, isolate } = this.policy;
     const { init, url, content } = this.outgoing;
     const source = members.length > 0 ? addressed(members, url) : undefined;
     if (source) init.headers = source.adopt(source, url, this.#headers).headers;
     if (!source || !this.#endpoint.kind) {
       // A request that generates nothing may refer to a file or a batch of its deployment.
-      const resource = nameOf(source?.template ?? (templates[0] as string));
+      const resource = nameOf(source?.template ?? (this.#templates[0] as string));
       return { routes: [this.#route(sender, resource, this.#endpoint, this.outgoing)], choices: [] };
     }
     const body = init.body ?? content ?? null;
     const repeatable = { ...init, method: this.#method, body, signal: this.#signal ?? null };
-    const choices = members.map((member) => {
-      const moved = member.adopt(source, url, this.#headers, isolate !== false);
+    const copies = members.map((member) => member.adopt(source, url, this.#headers, isolate !== false));
+    // Only a request shows the credentials of the member that the SDK addresses.
+    checkDistinct(copies);
+    const choices = copies.map((moved) => {
       const there = this.#endpointOf(moved.url);
       const outgoing = {
         input: moved.url.href,
@@ -176,35 +190,38 @@ export class LimitedRequest {
         url: moved.url,
       };
       const named = (name: string) => this.#route(sender, name, there, outgoing);
-      const bySource = named(nameOf(member.template));
-      const ownName = nameOf(member.template, there.model(this.#body)?.name);
+      const bySource = named(nameOf(moved.template));
+      const ownName = nameOf(moved.template, there.model(this.#body));
       return new Choice(context, bySource, ownName === bySource.resource ? bySource : named(ownName));
     });
     return { routes: choices.map((choice) => choice.route), choices };
   }
 
   #route(sender: Sender, resource: string, endpoint: Endpoint, outgoing: Outgoing): Route {
-    const { usesModel, load } = this.policy;
+    const { context, load } = this.policy;
     const body = this.#body;
     return {
       resource,
       endpoint,
       prompt: endpoint.prompt(body),
       work: endpoint.work(body),
-      withUsage: () => withUsage(endpoint, outgoing.init.headers ?? this.#headers, body),
+      withUsage: () =>
+        context.cluster.settings.isOff
+          ? undefined
+          : withUsage(endpoint, outgoing.init.headers ?? this.#headers, body),
       send: (payer, content) =>
         sender.send(content ? withContent(outgoing, content) : outgoing, { resource, ...payer }),
       hasSdkToken: this.#headers.has("x-stainless-lang") && this.#headers.has("authorization"),
-      maySkipLease: endpoint.isLimitedSeparately && usesModel && load === undefined,
+      maySkipLease: endpoint.isLimitedSeparately && this.#usesModel && load === undefined,
     };
   }
 
   #endpointOf(url: URL): Endpoint {
-    const { provider, isInstalled, usesModel } = this.policy;
-    const detected = detect(url, this.#userAgent);
+    const { provider, isInstalled } = this.policy;
     // Any other request to Bedrock has had a load of 1, for which its resource may have been sized.
-    const isBedrock = detected === "http" && (isInstalled || usesModel) && modelIn(url.pathname);
-    return new Endpoint(provider ?? providerNamed(isBedrock ? "bedrock" : detected), this.#method, url);
+    const mayBeBedrock = isInstalled || this.#mayUseModel;
+    const clues = { userAgent: this.#userAgent, derived: this.derived, mayBeBedrock };
+    return new Endpoint(provider ?? providerNamed(detect(url, clues)), this.#method, url);
   }
 
   #rejection(error: unknown): Response {
@@ -214,11 +231,16 @@ export class LimitedRequest {
   }
 }
 
-/** Returns true if the error shows that a model has no resource. */
-function isMissing(error: unknown, routes: readonly Route[]): boolean {
-  // A key gets 403 outside its scope, whether or not the resource exists.
-  if (error instanceof AuthError && error.status === 403) return true;
-  return (
-    (error instanceof NotFound && !error.budget) || routes.some(({ resource }) => !isResourceName(resource))
+/** Returns the name that the program's function chooses, if any. */
+function chosenBy(choose: ResourceFunction, request: RequestView, model: string | undefined): string[] {
+  const name: unknown = choose(request, model);
+  if (name == null) return [];
+  if (typeof name === "string") return [checkTemplate(name)];
+  // The result of an async function is invalid, and its rejection must not end the process.
+  if (name instanceof Promise) name.catch(() => {});
+  throw invalid(
+    "result of the resource function",
+    name,
+    "a resource name, or undefined or null for no lease",
   );
 }

@@ -9,6 +9,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { Controls, Tenant } from "./controls.js";
 import { processWide } from "./process-wide.js";
+import type { Permit } from "./undici/guard.js";
 
 export interface Marks {
   layers: readonly unknown[];
@@ -16,6 +17,7 @@ export interface Marks {
   /** The `RateQueue-*` headers that an outer layer has obeyed and removed. */
   controls?: Controls;
   tenant?: Tenant;
+  permit?: Permit;
 }
 
 export interface OuterLease extends Payer {
@@ -50,6 +52,11 @@ const state = processWide("marking", () => ({
 export function marksOf(init: Marked, url?: string): Marks | undefined {
   const request = state.tracked.getStore();
   return init[MARKS] ?? state.current ?? (request?.url === url ? request?.marks : undefined);
+}
+
+/** Returns the marks of the request that the current code is passing on, whatever has become of its URL. */
+export function activeMarks(): Marks | undefined {
+  return state.current ?? state.tracked.getStore()?.marks;
 }
 
 /** Returns the budgets that the leases have charged, or undefined if none of them pays for the request. */

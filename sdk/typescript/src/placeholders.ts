@@ -3,7 +3,7 @@
 import { ConfigurationError } from "./errors.js";
 import { decodeName } from "./names.js";
 import type { Id } from "./types.js";
-import { checkLane, invalid } from "./validate.js";
+import { checkLane, checkResource, invalid } from "./validate.js";
 
 type Placeholder = "lane" | "model";
 
@@ -24,6 +24,11 @@ export function exampleOf(template: string): string {
     if (fallback && !fallback.includes("=") && decodeName(fallback) !== undefined) return name;
     throw invalid(`fallback in ${template}:`, fallback, "a name without =. Encode an id with namePart");
   });
+}
+
+export function checkTemplate(template: string): string {
+  checkResource(typeof template === "string" ? exampleOf(template) : template);
+  return template;
 }
 
 /**

@@ -1,7 +1,7 @@
 /** One request in a pool: chooses among the deployments, and moves on when one of them fails. */
 
 import { PROVIDERS } from "./data.generated.js";
-import { Blocked, LoadTooLarge, NotFound, Rejected } from "./errors.js";
+import { Blocked, LoadTooLarge, NotFound } from "./errors.js";
 import { Health } from "./health.js";
 import {
   acquire,
@@ -171,7 +171,7 @@ async function choose(context: Context, { choices, options, mayProbe }: PoolJob,
   } catch (error) {
     let others = choices.filter((each) => !preferred.includes(each));
     let timeoutMs: AcquireOptions["timeoutMs"] = 0;
-    if (error instanceof Rejected && error.code === PLACEMENT_DOWN) {
+    if (error instanceof Blocked && error.code === PLACEMENT_DOWN) {
       // The request has not had its wait. It waits for all deployments, because a region may return.
       others = [...new Set([...candidates, ...others, ...preferred])];
       timeoutMs = options.timeoutMs;

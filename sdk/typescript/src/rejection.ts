@@ -1,5 +1,6 @@
 /** RateQueue's own errors as the responses of a limited `fetch`. */
 
+import { PROVIDERS } from "./data.generated.js";
 import {
   Blocked,
   ConfigurationError,
@@ -17,10 +18,19 @@ export function rejection(provider: Provider, error: RateQueueError): Response {
   const headers = new Headers({ "content-type": "application/json", "x-should-retry": "false" });
   headers.set("ratequeue-error", encodeURIComponent(code));
   if (error.budget && /^[!-~]+$/.test(error.budget)) headers.set("ratequeue-budget", error.budget);
-  if (error instanceof Blocked && error.retryAfterMs !== undefined) {
-    headers.set("retry-after", String(Math.ceil(error.retryAfterMs / 1000)));
-  }
-  return new Response(errorBody(provider, status, code, `RateQueue: ${error.message}`), { status, headers });
+  if (error instanceof Blocked && error.retryAfterMs !== undefined) setDelay(headers, error.retryAfterMs);
+  // Some SDKs show a program no headers.
+  const body = { ...errorBody(provider, status, code, `RateQueue: ${error.message}`), budget: error.budget };
+  return new Response(JSON.stringify(body), { status, headers });
+}
+
+/** Some SDKs ignore `x-should-retry`, and sleep for any `Retry-After`, even until a monthly budget resets. */
+function setDelay(headers: Headers, delayMs: number): void {
+  const seconds = String(Math.ceil(delayMs / 1000));
+  headers.set("ratequeue-retry-after", seconds);
+  if (delayMs > PROVIDERS.final_retry_after_max_ms) return;
+  headers.set("retry-after", seconds);
+  headers.set("retry-after-ms", String(Math.ceil(delayMs)));
 }
 
 /** RateQueue's own 401 or 404 becomes a 500, so that it is not mistaken for the provider's. */

@@ -62,7 +62,7 @@ export class Release implements Retryable {
     const { report } = this;
     const ageMs = Math.floor(now() - this.began);
     if (ageMs < FEEDBACK_MS) return report;
-    const { observed: _, ...rest } = report;
+    const { observed, overloaded, ...rest } = report;
     // The outcome stays, because it decides the bill.
     if (rest.outcome === "throttled") rest.retry_after_ms = Math.max((rest.retry_after_ms ?? 0) - ageMs, 1);
     return rest;
@@ -102,7 +102,8 @@ export class Release implements Retryable {
     this.#finish();
     const { cluster, view, owner } = this;
     if (this.hasBill) {
-      const { counted, counted_window_ms, observed, retry_after_ms, extended, ...bill } = this.body;
+      const { counted, counted_window_ms, observed, retry_after_ms, extended, overloaded, ...bill } =
+        this.body;
       const report = JSON.stringify(bill);
       const reserved = JSON.stringify({ spend: view.spend, budgets: view.budgets });
       const amounts = `lane ${view.lane ?? "default"}, report ${report}, reserved ${reserved}`;
@@ -151,11 +152,13 @@ function withoutPart(report: Report, field: string | undefined): [part: string, 
     return ["billed usage", { ...report, billed: undefined, estimated_part: undefined, estimated }];
   }
   const { observed, ...unobserved } = report;
-  const { outcome, retry_after_ms, ...usage } = unobserved;
+  const { outcome = "ok", retry_after_ms, overloaded, ...usage } = unobserved;
   const { used, counted, counted_window_ms, ...bill } = usage;
   const hasAmount = (bill.billed ?? bill.spend ?? bill.paid) !== undefined;
   if (observed) return ["feedback", unobserved];
-  if ((outcome ?? retry_after_ms) !== undefined) return ["feedback", usage];
-  if ((used ?? counted) !== undefined) return ["usage", hasAmount ? bill : {}];
-  return hasAmount || bill.estimated ? ["usage", {}] : undefined;
+  if (outcome !== "ok" || retry_after_ms !== undefined) return ["feedback", usage];
+  // Every server accepts a success.
+  const success = { outcome: report.outcome };
+  if ((used ?? counted) !== undefined) return ["usage", hasAmount ? { ...bill, ...success } : success];
+  return hasAmount || bill.estimated ? ["usage", success] : undefined;
 }

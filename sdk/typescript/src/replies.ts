@@ -44,7 +44,10 @@ export function errorOf(reply: Reply): errors.RateQueueError {
   const { body, status } = reply;
   if (!isObject(body) || typeof body.code !== "string") {
     if (status < 500 && status !== 408) return foreign(reply);
-    return new errors.Unavailable(`A gateway at ${reply.url} responded with ${status}`, { status });
+    // That package sends every request of `node:http` to a forward proxy, whatever its agent.
+    const advice =
+      "GLOBAL_AGENT" in globalThis ? ". With global-agent, add the node to GLOBAL_AGENT_NO_PROXY" : "";
+    return new errors.Unavailable(`A gateway at ${reply.url} responded with ${status}${advice}`, { status });
   }
   const code = body.code;
   const fallback =

@@ -35,7 +35,9 @@ export interface Report {
   paid?: readonly string[] | undefined;
   unused?: boolean | undefined;
   extended?: boolean | undefined;
-  outcome?: string;
+  outcome?: string | undefined;
+  /** True after a 503 or 529 of the provider, of which a run is an outage. */
+  overloaded?: true | undefined;
   retry_after_ms?: number;
   observed?: Record<string, Observation>;
 }

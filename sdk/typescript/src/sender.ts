@@ -1,7 +1,7 @@
 /** Passes a request from one limited `fetch` to the next function, which may be another layer or reach a proxy. */
 
 import type { Fetch } from "./fetch.js";
-import { mayReachLayer, urlOf } from "./install.js";
+import { mayReachLayer } from "./install.js";
 import { choosePayer, type Marks, type OuterLease, paidBy, sendMarked, track } from "./marks.js";
 import { discardBody } from "./pass-through.js";
 import { type Content, isStream } from "./providers/body.js";
@@ -9,6 +9,7 @@ import { sendPastProxy } from "./proxies.js";
 import { isRedirect, redirected } from "./redirects.js";
 import type { Settings } from "./settings.js";
 import type { RequestOptions } from "./types.js";
+import { admit } from "./undici/index.js";
 
 /** The arguments of `fetch`. */
 export interface Outgoing {
@@ -46,7 +47,8 @@ export class Sender {
   send(outgoing: Outgoing, lease?: Omit<OuterLease, "nodes">): Promise<Response> {
     if (lease) choosePayer(this.#outerLeases, lease);
     const leases = [...this.marks.leases, ...(lease ? [{ ...lease, nodes: this.settings.urls }] : [])];
-    return this.#sendHop(outgoing, { ...this.marks, leases }, 0);
+    const marks = { ...this.marks, leases };
+    return this.settings.isOff ? passOn(this.next, outgoing, marks) : this.#sendHop(outgoing, marks, 0);
   }
 
   /** `redirects` is the number that this object has followed so far. */
@@ -59,7 +61,7 @@ export class Sender {
     const send = (added?: Record<string, string>) =>
       added && Object.keys(added).length > 0
         ? this.#sendToProxy({ input, init: { ...init, ...(body && { body }) }, url }, added, marks, redirects)
-        : this.#pass(input, init, marks);
+        : passOn(this.next, outgoing, marks);
     const paid = paidBy(marks.leases);
     return sendPastProxy({ origin: url.origin, options: this.options, paid, isRepeatable, send });
   }
@@ -73,9 +75,10 @@ export class Sender {
   ): Promise<Response> {
     const request = requestIn(input);
     const sent = withHeaders(input, init, added);
-    if ((init.redirect ?? request?.redirect ?? "follow") !== "follow") return this.#pass(input, sent, marks);
+    const pass = (fields: RequestInit) => passOn(this.next, { input, init: fields, url }, marks);
+    if ((init.redirect ?? request?.redirect ?? "follow") !== "follow") return pass(sent);
     const spare = !init.body && request?.body ? request.clone() : undefined;
-    const response = await this.#pass(input, { ...sent, redirect: "manual" }, marks);
+    const response = await pass({ ...sent, redirect: "manual" });
     if (!isRedirect(response)) return response;
     discardBody(response);
 
@@ -88,11 +91,14 @@ export class Sender {
     const last = await this.#sendHop(hop, marks, redirects + 1);
     return Object.defineProperty(last, "redirected", { value: true, configurable: true });
   }
+}
 
-  #pass(input: Outgoing["input"], init: RequestInit, marks: Marks): Promise<Response> {
-    const start = () => sendMarked(this.next, input, init, marks);
-    return mayReachLayer(this.next, input) ? track(new URL(urlOf(input)).href, marks, start) : start();
-  }
+/** Calls the next function, such that the layers below it find the request's marks. */
+export function passOn(next: Fetch, { input, init, url }: Outgoing, given: Marks): Promise<Response> {
+  return admit(url, given, (marks) => {
+    const start = () => sendMarked(next, input, init, marks);
+    return mayReachLayer(next, input) ? track(url.href, marks, start) : start();
+  });
 }
 
 /** Returns the request with another body. */

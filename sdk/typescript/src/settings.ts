@@ -3,6 +3,7 @@
 import process from "node:process";
 import { ConfigurationError, messageOf } from "./errors.js";
 import { readText } from "./files.js";
+import { announceOff, OFF } from "./off.js";
 import type { ClientOptions, OnUnavailable } from "./types.js";
 import { checkDuration, checkOnUnavailable, checkOptions, invalid } from "./validate.js";
 
@@ -16,6 +17,8 @@ const OPTIONS = "url apiKey ca retryTimeoutMs onUnavailable backgroundRelease lo
 
 export class Settings {
   readonly urls: readonly string[];
+  /** True if everything is granted without a cluster. */
+  readonly isOff: boolean;
   readonly retryTimeoutMs: number;
   readonly onUnavailable: OnUnavailable;
   readonly backgroundRelease: boolean;
@@ -30,17 +33,21 @@ export class Settings {
     if (typeof (key ?? "") !== "string") throw new ConfigurationError("Invalid apiKey: expected a string.");
     if (typeof (ca ?? "") !== "string") throw new ConfigurationError("Invalid ca: expected a file path.");
 
-    this.urls = parseUrls(options.url ?? variable("RATEQUEUE_URL"), ca !== undefined);
+    const url = options.url ?? variable("RATEQUEUE_URL");
+    this.isOff = String(url).trim().toLowerCase() === OFF;
+    this.urls = this.isOff ? [OFF] : parseUrls(url, ca !== undefined);
     this.retryTimeoutMs = checkDuration("retryTimeoutMs", options.retryTimeoutMs ?? RETRY_TIMEOUT_MS, 1);
     this.onUnavailable = checkOnUnavailable(options.onUnavailable ?? "deny");
     this.backgroundRelease = options.backgroundRelease ?? isOn("RATEQUEUE_BACKGROUND_RELEASE");
     if (typeof this.backgroundRelease !== "boolean")
       throw invalid("backgroundRelease", this.backgroundRelease, "true or false");
     this.logger = options.logger ?? console;
-    this.apiKey = new Credential(() => (key === undefined ? undefined : readKey(key.trim())));
-    this.ca = new Credential(() => (ca === undefined ? undefined : readCa(ca)));
+    // The machine that runs a program's tests need not have these files.
+    this.apiKey = new Credential(() => (key === undefined || this.isOff ? undefined : readKey(key.trim())));
+    this.ca = new Credential(() => (ca === undefined || this.isOff ? undefined : readCa(ca)));
+    if (this.isOff) announceOff(this.logger);
 
-    const plain = this.urls.find((url) => url.startsWith("http:"));
+    const plain = this.urls.find((each) => each.startsWith("http:"));
     if (ca !== undefined && plain !== undefined) {
       this.logger.warn(`ratequeue: a CA is configured, but ${plain} is not encrypted. Use https://.`);
     }
@@ -100,6 +107,7 @@ function readFile(option: string, path: string, bytesMax: number): string {
 function readKey(source: string): string {
   const key = (source.startsWith("@") ? readFile("apiKey", source.slice(1), KEY_FILE_MAX) : source).trim();
   if (/^[!-~]+$/.test(key)) return key;
+  if (!key && source) throw new ConfigurationError(`The apiKey file ${source.slice(1)} is empty.`);
   throw new ConfigurationError("Invalid apiKey: expected visible ASCII characters without spaces.");
 }
 

@@ -29,7 +29,7 @@ const LAST_TRY_MS_MIN = 1000;
 const REJECTION_FRESH_MS = 1000;
 const MOVE_AFTER_MS = 3000;
 const MOVES_MAX = 5;
-/** The code of a rejection because only members that the call has left out are reachable. */
+/** The code of a call that ends because only members that the call has left out are reachable. */
 export const PLACEMENT_DOWN = "placement-down";
 const LIMIT_CODES = ["limit-exceeded", "paused"];
 
@@ -104,7 +104,8 @@ export class SplitAcquisition<G extends { view: LeaseView }> {
       placements.of(wholePool).some((placement) => !own.includes(placement) && placements.isUp(placement))
     ) {
       const message = `${resources.join(", ")}: the placement ${own.join(", ")} is unavailable.`;
-      throw new Rejected(message, { code: PLACEMENT_DOWN, retryAfterMs: PROBE_MS });
+      const details = { code: PLACEMENT_DOWN, retryAfterMs: PROBE_MS };
+      throw new (this.call.timeoutMs === 0 ? Rejected : WaitTimeout)(message, details);
     }
 
     let parts = this.#parts;

@@ -27,7 +27,10 @@ export type OnUnavailable =
     };
 
 export interface ClientOptions {
-  /** Node URLs, as a list or comma-separated. Default: `RATEQUEUE_URL`, or `http://127.0.0.1:7600`. */
+  /**
+   * Node URLs, as a list or comma-separated, or `off` to grant everything without a node.
+   * Default: `RATEQUEUE_URL`, or `http://127.0.0.1:7600`.
+   */
   url?: string | readonly string[] | undefined;
   /** The API key, or `@path` of a file that contains it. Default: `RATEQUEUE_API_KEY`. */
   apiKey?: string | undefined;
@@ -85,7 +88,8 @@ export interface TryAcquireOptions {
 export interface AcquireOptions extends TryAcquireOptions {
   /**
    * Maximum time in the queue. If the resource sets `queue.max_wait_ms`, that is both the default and the
-   * upper bound. Otherwise the default is ten minutes.
+   * upper bound. Otherwise the default is ten minutes. A request of `fetch` or `install` waits out a provider's
+   * outage only if it has a timeout.
    */
   timeoutMs?: Duration | undefined;
   /** Called after each poll that finds the request still queued. */
@@ -164,7 +168,7 @@ export interface Observation {
 
 /** A report about the provider's response. */
 export interface Feedback {
-  /** `throttled` slows down or pauses all clients of the resource. Default: `ok`, a success. */
+  /** `throttled` slows down or pauses all clients of the resource. Only a stated `ok` raises an open quota. */
   outcome?: "ok" | "failed" | "throttled" | undefined;
   /** The delay that the provider asked for. */
   retryAfterMs?: number | undefined;
@@ -334,6 +338,8 @@ export interface Stats {
   queue_load: number;
   oldest_wait_ms: number | null;
   held: number;
+  /** Present during the provider's outage: the time since its first 503 or 529. */
+  outage_ms?: number;
   limits: Record<
     string,
     {

@@ -124,7 +124,7 @@ test("a batch has the model unknown, so that a paused tenant cannot start one", 
     outcome(
       rq.fetch(`${name}/{model}`, { lane, provider: "openai" })(`${url}/v1/batches`, post({ model: null })),
     );
-  assert.equal(await send(), "200");
+  assert.match(await send(), /^500 .*unknown/);
   await rq.templates.put(`${name}-models`, {
     ...definition,
     match: `${name}/*`,
@@ -133,7 +133,7 @@ test("a batch has the model unknown, so that a paused tenant cannot start one", 
   assert.equal(await send(), "200");
   await rq.resources.pause(`${name}:acme`, { forMs: "1m" });
   assert.match(await send(), /^429 .*paused/);
-  assert.equal(provider.requests.length, 2);
+  assert.equal(provider.requests.length, 1);
 });
 
 test("a background response needs a maximum, which is billed as an estimate", async (t) => {

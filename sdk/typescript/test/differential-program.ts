@@ -8,7 +8,7 @@ export interface Setup {
   node: string;
   provider: string;
   resource: string;
-  /** In order: `install`, or a function of `versions/instrument.mjs`. */
+  /** In order: `install`, `earlier` for an `install` after the program has kept its `fetch`, or a function of `versions/instrument.mjs`. */
   hooks: string[];
   /** The URL of `sdks.js`, whose location decides the versions of the SDKs. */
   sdks: string;
@@ -20,8 +20,10 @@ const setup: Setup = JSON.parse(process.argv[2] ?? "");
 const rq = new RateQueue({ url: setup.node });
 let within = (_: number, step: () => Promise<unknown>) => step();
 for (const hook of setup.hooks) {
-  if (hook === "install") rq.install({ [`${setup.provider}/limited`]: setup.resource });
+  const kept = globalThis.fetch;
+  if (["install", "earlier"].includes(hook)) rq.install({ [`${setup.provider}/limited`]: setup.resource });
   else within = (await import(new URL("../../test/versions/instrument.mjs", import.meta.url).href))[hook]();
+  if (hook === "earlier") globalThis.fetch = kept;
 }
 const { SDKS, chat }: typeof import("./sdks.js") = await import(setup.sdks);
 const CHAT = "/v1/chat/completions";

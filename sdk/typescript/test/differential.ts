@@ -58,6 +58,16 @@ async function recorder(t: TestContext) {
   return { url, requests };
 }
 
+/**
+ * An earlier client gets a compressed response decoded, and without the header. And in Node.js 20, a read hangs
+ * after the abort of any complete response whose end has arrived later than its head.
+ */
+function comparable({ gzip, "abort-complete": _, ...others }: Record<string, unknown>): object {
+  const response = gzip as { headers: string[][] };
+  const headers = response.headers.filter(([name]) => name !== "content-encoding");
+  return { ...others, gzip: { ...response, headers } };
+}
+
 let runs = 0;
 
 /** Compares each order of hooks, with and without a wait, to the same hooks without `install`. */
@@ -95,18 +105,25 @@ export async function compare(t: TestContext, sdks: string, other?: string): Pro
     if (step.startsWith("sdk")) assert.equal(result, "abc ".repeat(20), step);
   }
   assert.equal(JSON.stringify(expected.requests).includes("traceparent"), other === "opentelemetry");
-  for (const hooks of other
-    ? [
-        [other, "install"],
-        ["install", other],
-      ]
-    : [["install"]]) {
+  const orders = ["install", "earlier"].flatMap((own) =>
+    other
+      ? [
+          [other, own],
+          [own, other],
+        ]
+      : [[own]],
+  );
+  for (const hooks of orders) {
     for (const waits of [false, true]) {
       await t.test(`${hooks.join(", then ")}, ${waits ? "after" : "without"} a wait`, async () => {
         const { results, requests, leases } = await run(hooks, waits);
-        assert.deepEqual({ results, requests }, { results: expected.results, requests: expected.requests });
-        // `unlimited` and `abort-before` take no lease.
-        assert.equal(leases, Object.keys(results).length - 2);
+        const isEarlier = hooks.includes("earlier");
+        const [seen, wanted] = [results, expected.results].map((each) =>
+          isEarlier ? comparable(each) : each,
+        );
+        assert.deepEqual({ results: seen, requests }, { results: wanted, requests: expected.requests });
+        // `unlimited` and `abort-before` take no lease. A dispatcher also sees two redirects, but not `invalid`.
+        assert.equal(leases, Object.keys(results).length - 2 + (isEarlier ? 2 - 1 : 0));
       });
     }
   }

@@ -1,9 +1,22 @@
 /** `rq.install` with the real SDK packages. The tests share the global `fetch`, so they run one at a time. */
 
 import assert from "node:assert/strict";
+import { createConnection } from "node:net";
 import { type TestContext, test } from "node:test";
+import OpenAI from "openai-current";
+import { createX509Transport } from "openai-current/auth/x509-transport";
+import { Agent } from "undici";
 import { ConfigurationError, type Fetch, type Resource } from "../src/index.js";
-import { connect, NOWHERE, ONE_SLOT, startNode, startProvider, TOKENS, usedWhenIdle } from "./harness.js";
+import {
+  connect,
+  NOWHERE,
+  ONE_SLOT,
+  serve,
+  startNode,
+  startProvider,
+  TOKENS,
+  usedWhenIdle,
+} from "./harness.js";
 import { chat, SDKS, text } from "./sdks.js";
 
 const [{ url }, account] = await Promise.all([startNode(), startProvider()]);
@@ -102,16 +115,45 @@ test("a wrapper around the global fetch survives, and nothing is limited twice",
   assert.deepEqual([await leases(), wrapper.mock.callCount()], [[1], 1]);
 });
 
-test("an upload does not suppress the warning for a prompt without a model", async (t) => {
+test("OpenAI's X.509 client fails with the cause, until its host is exempt", async (t) => {
   const { rq, warnings } = connect(t, url);
-  const base = (await account("no-model")).url;
-  using _ = rq.install({ [base]: "p/{model}" }, openai);
-  for (const path of ["files", "chat/completions", "files", "chat/completions"])
-    await (await fetch(`${base}/v1/${path}`, { method: "POST", body: "{}" })).json();
-  assert.deepEqual(
-    warnings.map((each) => /a \w+(?= has no model)/.exec(each)?.[0]),
-    ["a request", "a prompt"],
-  );
+  const paths: unknown[] = [];
+  const issued_token_type = "urn:ietf:params:oauth:token-type:access_token";
+  const token = JSON.stringify({
+    access_token: "test",
+    token_type: "Bearer",
+    expires_in: 3600,
+    issued_token_type,
+  });
+  const mock = await serve(t, (request, response) => {
+    paths.push(request.url);
+    response.writeHead(200, { "content-type": "application/json" }).end(token);
+  });
+  // The client accepts only OpenAI's hosts, so every connection of its agent goes to the mock instead.
+  const dispatcher = new Agent({
+    connect(_, done) {
+      const socket = createConnection(Number(new URL(mock).port), "127.0.0.1", () => done(null, socket));
+    },
+  });
+  t.after(() => dispatcher.destroy());
+  const { completions } = new OpenAI({
+    workloadIdentity: { type: "x509", identityProviderId: "idp", serviceAccountId: "account" },
+    x509Transport: createX509Transport({
+      runtime: "node",
+      dispatcher,
+      certificateIdentity: "static",
+      proxy: "direct",
+    }),
+    ...{ apiKey: null, baseURL: "https://mtls.api.openai.com/v1", maxRetries: 0 },
+  }).chat;
+
+  using _ = rq.install({ "https://api.openai.com": "openai/{model}" });
+  await assert.rejects(completions.create(chat), OpenAI.APIConnectionError);
+  assert.deepEqual(paths, ["/oauth/token"]);
+  assert.match(warnings.join(), /cannot limit a request to https:..mtls.api.openai.com/);
+  using _exempt = rq.install({ "https://mtls.api.openai.com": null });
+  await completions.create(chat);
+  assert.equal(paths.at(-1), "/v1/chat/completions");
 });
 
 test("requests to the cluster are never limited", async (t) => {
@@ -129,6 +171,7 @@ test("invalid arguments change nothing, and no credential is quoted", (t) => {
     NOWHERE,
     { [NOWHERE]: "a b" },
     { [NOWHERE]: {} },
+    { [NOWHERE]: undefined },
     { [NOWHERE]: "r", [`${NOWHERE}/`]: "s" },
   ];
   for (const resources of [...urls.map((each) => ({ [each]: "r" })), ...others]) {

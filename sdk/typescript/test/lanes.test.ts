@@ -95,6 +95,19 @@ test("a header and the options must agree, and the provider sees no header", asy
   assert.doesNotMatch(names.join(), /ratequeue/);
 });
 
+test("a header must also agree with rq.fetch and install", async (t) => {
+  const { rq, name, url, provider } = await openShop(t, node.url);
+  const tenant = { lane: "acme", metadata: { user: "ann" } };
+  using _ = rq.install({ [url]: name }, tenant);
+  for (const limited of [fetch, rq.fetch(name, tenant)]) {
+    const send = (headers: Record<string, string>) => outcome(limited(url + CHAT, post({}, headers)));
+    assert.match(await send({ "RateQueue-Lane": "hooli" }), /^400 .*different lanes/);
+    assert.match(await send({ "RateQueue-Metadata": "user=bob" }), /^400 .*different values for user/);
+    assert.equal(await send({ "RateQueue-Lane": "acme" }), "200");
+  }
+  assert.equal(provider.requests.length, 2);
+});
+
 test("a budget with two placeholders needs both, and a shadow budget neither", async (t) => {
   const { rq, name } = await openShop(t, node.url);
   const member = `${name}:{lane}:{metadata.user}`;

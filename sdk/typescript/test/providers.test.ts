@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Limit, Load, Resource } from "../src/index.js";
+import { type Limit, type Load, Rejected, type Resource } from "../src/index.js";
 import { Attempt, type AttemptReport, type Ending } from "../src/providers/attempt.js";
 import { bodyOf } from "../src/providers/body.js";
 import { capped, capsOfLimits, type Tokens } from "../src/providers/caps.js";
@@ -13,13 +13,14 @@ import { detect, detectForTokens, formatOf, providerNamed } from "../src/provide
 import { Endpoint } from "../src/providers/request.js";
 import { rejectsUsage, UsageFilter, withUsage } from "../src/providers/stream-usage.js";
 import { termsOf } from "../src/providers/terms.js";
+import { rejection } from "../src/rejection.js";
 import { conformance } from "./harness.js";
 
 type Limits = Record<string, Limit>;
 type Address = { name?: string; provider: string; method?: string; host?: string; path?: string };
 type Reply = { status?: number; headers?: Record<string, string>; body?: string };
 type Expected = Partial<
-  Record<"load" | "used" | "outcome" | "retry_after_ms" | "observed" | "early", unknown>
+  Record<"load" | "used" | "outcome" | "retry_after_ms" | "observed" | "early" | "overloaded", unknown>
 >;
 type Step = Reply &
   Expected & {
@@ -43,8 +44,9 @@ type Sequence = Address & { resource?: Resource; lease?: string; given?: Load; s
 const cases = conformance<{
   now_unix: number;
   limits: Limits;
-  detect: { url: string; provider: string; for_tokens?: string }[];
-  requests: (Address & Expected & { body: string; model: string | null; model_optional?: boolean })[];
+  detect: { url: string; user_agent?: string; provider: string; for_tokens?: string }[];
+  final_delays: { delay_ms: number | null; headers: object }[];
+  requests: (Address & Expected & { body: string; model: string | null })[];
   usage: (Address & Reply & Expected)[];
   streams: (Address & Reply & Expected & { eof: boolean })[];
   responses: (Address & Reply & Expected & { resource?: string })[];
@@ -98,30 +100,45 @@ function reportOf(
   attempt.finish(ending);
   const { used, feedback } = attempt.finalReport(view);
   const { outcome = "ok", retryAfterMs = null, observed = {} } = { ...early?.feedback, ...feedback };
-  return { used: plain(used), outcome, retryAfterMs, observed };
+  return { used: plain(used), outcome, retryAfterMs, observed, overloaded: attempt.isOverloaded };
 }
 
-test("every table has a runner", () => {
+test("every table has a runner, here or in routes.test.ts", () => {
   const tables =
-    "acquires bills caps detect endings exchanges limits maxima now_unix requests responses streams too_large usage usage_chunks usage_rejections usage_requests";
+    "acquires bills caps detect endings exchanges final_delays install limits maxima models now_unix requests responses streams token_limits too_large usage usage_chunks usage_rejections usage_requests";
   assert.equal(Object.keys(cases).sort().join(" "), tables);
 });
 
 test("detection", () => {
-  for (const { url, provider, for_tokens } of cases.detect)
-    assert.deepEqual([detect(new URL(url)), detectForTokens(new URL(url))], [provider, for_tokens], url);
-  assert.equal(detect(new URL("http://127.0.0.1/v1/models"), "Anthropic/JS 1.0"), "anthropic");
+  for (const { url, user_agent: userAgent, provider, for_tokens } of cases.detect) {
+    const found = [detect(new URL(url), { userAgent }), detectForTokens(new URL(url))];
+    assert.deepEqual(found, [provider, for_tokens], `${url} ${userAgent}`);
+  }
 });
 
 test("requests", () => {
   for (const each of cases.requests) {
     const { load, endpoint } = attemptOf(each, each.body).plan;
-    const { name = null, optional = false } = endpoint.model(bodyOf(expanded(each.body))) ?? {};
-    assert.deepEqual(
-      [load, name, optional],
-      [each.load, each.model, each.model_optional ?? false],
-      label(each),
+    const model = endpoint.model(bodyOf(expanded(each.body))) ?? null;
+    assert.deepEqual([load, model], [each.load, each.model], label(each));
+  }
+});
+
+test("a final response states only a short delay where an SDK would obey it", () => {
+  for (const { delay_ms, headers } of cases.final_delays) {
+    const response = rejection(
+      providerNamed("http"),
+      new Rejected("", { retryAfterMs: delay_ms ?? undefined }),
     );
+    const delays = [...response.headers].filter(([name]) => name.includes("retry-after"));
+    assert.deepEqual(Object.fromEntries(delays), headers);
+  }
+});
+
+test("the body of an error names its budget, if it has one", async () => {
+  for (const budget of ["tenant:acme", undefined]) {
+    const body = await rejection(providerNamed("gemini"), new Rejected("over", { budget })).json();
+    assert.deepEqual([body.budget, body.error.message], [budget, "RateQueue: over"]);
   }
 });
 
@@ -144,8 +161,8 @@ test("streams, whole and byte by byte", () => {
     for (const chunks of [[bytes], [...bytes].map((byte) => Uint8Array.of(byte))]) {
       const report = reportOf({ ...each, headers: STREAM_TYPE }, chunks, each.eof ? "eof" : "closed");
       assert.deepEqual(
-        [report.used, report.outcome, report.retryAfterMs],
-        [each.used, each.outcome, each.retry_after_ms ?? null],
+        [report.used, report.outcome, report.retryAfterMs, report.overloaded],
+        [each.used, each.outcome, each.retry_after_ms ?? null, each.overloaded ?? false],
         label(each),
       );
     }
@@ -177,10 +194,12 @@ test("a long stream counts the text after its last report, wherever its chunks e
 
 test("responses", () => {
   for (const each of cases.responses) {
-    const { outcome, retryAfterMs, observed } = reportOf(each, [Buffer.from(expanded(each.body))]);
+    const { outcome, retryAfterMs, observed, overloaded } = reportOf(each, [
+      Buffer.from(expanded(each.body)),
+    ]);
     assert.deepEqual(
-      [outcome, retryAfterMs, observed],
-      [each.outcome, each.retry_after_ms, each.observed],
+      [outcome, retryAfterMs, observed, overloaded],
+      [each.outcome, each.retry_after_ms, each.observed, each.overloaded ?? false],
       label(each),
     );
   }
@@ -224,6 +243,7 @@ function play(attempt: Attempt, step: Step, view: Resource | undefined) {
     counted,
     countedWindowMs,
     outcome: feedback.outcome ?? "ok",
+    overloaded: attempt.isOverloaded,
     early: early?.used ?? {},
   };
 }
@@ -239,7 +259,8 @@ test("bills, which only a priced lease has", () => {
     for (const isPriced of [true, false]) {
       const { plan } = attemptOf(each, each.request ?? "{}");
       const attempt = new Attempt({ ...plan, isPriced, billedLane: "default" });
-      const { used } = play(attempt, { ...each, request: "{}" }, undefined);
+      const { used, overloaded } = play(attempt, { ...each, request: "{}" }, undefined);
+      assert.equal(overloaded, each.overloaded ?? false, label(each));
       if (isPriced) assertCharge(attempt, each, label(each));
       else assert.equal(attempt.charge().billed, undefined, label(each));
       if (isPriced && each.used !== undefined) assert.deepEqual(used, each.used, label(each));
@@ -338,6 +359,7 @@ function checkSteps(each: Sequence, lease: string, checksCharge: boolean): void 
       counted,
       countedWindowMs: step.counted_window_ms,
       outcome,
+      overloaded: step.overloaded ?? false,
       early,
     };
     assert.deepEqual(seen, expected, message);

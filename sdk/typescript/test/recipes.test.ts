@@ -8,7 +8,7 @@ import { preparePage } from "./manual.js";
 /** The number of requests that each page sends to a provider. */
 const PAGES = {
   "sdk/typescript/README.md": 1,
-  "docs/clients/typescript.md": 7,
+  "docs/clients/typescript.md": 9,
 };
 const provider = await startProvider();
 

@@ -64,6 +64,15 @@ test("key and CA files from Windows", () => {
   }
 });
 
+test("an empty key file is named", () => {
+  const file = join(scratch, "empty");
+  writeFileSync(file, "\n");
+  assert.throws(
+    () => new Settings({ url: "127.0.0.1:1", apiKey: `@${file}` }),
+    /apiKey file .*empty is empty/,
+  );
+});
+
 test("an oversized file is rejected", () => {
   const file = join(scratch, "large");
   writeFileSync(file, "a".repeat((4 << 20) + 1));

@@ -82,13 +82,11 @@ describe("lanes", () => {
     const { rq } = connect(t, url);
     await rq.resources.put("ceiling", { ...TOKENS, lanes: { "*": { max: { rpm: 1 } } } });
     const provider = await account("ceiling");
-    const fetch = rq.fetch("ceiling", { lane: "option", load: {}, timeoutMs: 0 });
-    const send = async (lane?: string) =>
-      (await fetch(provider.url, lane === undefined ? {} : { headers: { "RateQueue-Lane": lane } })).status;
-    assert.deepEqual(
-      [await send(), await send(""), await send("a b"), await send("header")],
-      [200, 429, 400, 200],
-    );
+    const send = async (lane: string | undefined, headers = {}) =>
+      (await rq.fetch("ceiling", { lane, load: {}, timeoutMs: 0 })(provider.url, { headers })).status;
+    const statuses = [await send("option"), await send("option", { "RateQueue-Lane": "" })];
+    for (const lane of ["a b", "header"]) statuses.push(await send(undefined, { "RateQueue-Lane": lane }));
+    assert.deepEqual(statuses, [200, 429, 400, 200]);
     assert.equal((await provider.counts()).last.headers["ratequeue-lane"], undefined);
     await assert.rejects(rq.acquire("ceiling", { lane: "header", load: {}, timeoutMs: "0" }), {
       violated: ["lane:rpm"],

@@ -309,6 +309,23 @@ describe("a pool with two placements", { concurrency: true }, () => {
     assert.deepEqual([(await near.counts()).requests, (await far.counts()).requests], [2, 3]);
   });
 
+  test("a request that has only a lost region left times out", async (t) => {
+    const scenario = await new Scenario().start(t, true);
+    await scenario.play({ cut: "global" });
+    const near = await account("near-revoked", { script: [{ status: 401 }] });
+    const deployments = {
+      [`${scenario.prefix}a1`]: { baseURL: `${near.url}/v1` },
+      [`${scenario.prefix}b1`]: { baseURL: `${near.url}/far/v1` },
+    };
+    // This SDK gets the error itself.
+    const request = { ...CHAT, headers: { "user-agent": "ai-sdk/openai/4" } };
+    const sent = scenario.rq.fetch(deployments, { timeoutMs: 20_000 })(
+      `${near.url}/v1/chat/completions`,
+      request,
+    );
+    await assert.rejects(sent, { name: "WaitTimeout", code: "placement-down" });
+  });
+
   test("deployments do not fail over into the outage mode", async (t) => {
     const scenario = await new Scenario().start(t, true);
     await scenario.play({ cut: "global" });

@@ -1,9 +1,11 @@
-/** `{lane}` in resource names, and the warnings for a program that is not limited as its author thinks. */
+/** `{lane}` in resource names, and the warnings about many tenants. */
 
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { Cluster } from "../src/cluster.js";
 import { ConfigurationError, type Fetch, type Id } from "../src/index.js";
+import { Settings } from "../src/settings.js";
 import { conformance, connect, ONE_SLOT, startNode } from "./harness.js";
 
 const { url } = await startNode();
@@ -71,35 +73,15 @@ test("each tenant overflows on its own in a pool", async (t) => {
   assert.equal(await sent("idle"), `${API}/a/chat/completions`);
 });
 
-test("a subdomain of an installed host is not limited, and warns once", async (t) => {
-  const { rq, warnings } = await withTemplate(t, "hosts");
-  // No request leaves the process.
-  t.mock.method(globalThis, "fetch", ok);
-  using _ = rq.install(
-    { "https://api.test": "hosts/a", "https://us.api.test/v1": "hosts/a" },
-    { timeoutMs: 0 },
-  );
-  for (const host of ["api.test", "us.api.test", "notapi.test", "test"])
-    await (await fetch(`https://${host}/`)).text();
-  await (await rq.fetch("hosts/b")("https://wrapped.api.test/")).text();
-  assert.equal(warnings.length, 0);
-
-  await using _full = await rq.acquire("hosts/a");
-  for (const host of ["eu.api.test", "EU.api.test.", "mtls.api.test"])
-    assert.equal((await fetch(`https://${host}/v1`)).status, 200);
-  const hosts = warnings.map((text) => /requests to (\S+) are not limited/.exec(text)?.[1]);
-  assert.deepEqual(hosts, ["eu.api.test", "mtls.api.test"]);
-});
-
-test("a warning about each of many tenants does not flood the log", async (t) => {
-  const { rq, warnings } = connect(t, url);
+test("a warning about each of many tenants does not flood the log", async () => {
+  const warnings: string[] = [];
+  const cluster = new Cluster(new Settings({ url, logger: { warn: (text) => warnings.push(text) } }));
   const began = performance.now();
-  const warn = (tenant: number) =>
-    rq.fetch(`many/${tenant}/{model}`, { fetch: ok })(API, { method: "POST", body: "{}" });
-  for (let tenant = 0; tenant < 2000; tenant++) await warn(tenant);
+  const warn = (tenant: number) => cluster.warnOnce(`a response for many/${tenant} has no usage`);
+  for (let tenant = 0; tenant < 2000; tenant++) warn(tenant);
   const logged = warnings.length;
   assert.ok(logged >= 1024 && logged <= 1025 + (performance.now() - began) / 1000, `${logged} warnings`);
   await sleep(1100);
-  await warn(2000);
+  warn(2000);
   assert.equal(warnings.length, logged + 1);
 });

@@ -65,7 +65,11 @@ async function send(fetch: Fetch, upstream: string, each: Case, texts: string[])
       body,
       duplex: "half",
     } as RequestInit);
-    if (response.headers.has("ratequeue-error")) return ERRORS[response.status] ?? response.status;
+    if (response.headers.has("ratequeue-error"))
+      return (
+        ERRORS[response.status] ??
+        (/\bprovider\b/.test(await response.text()) ? "needs-provider" : response.status)
+      );
     const stream: unknown = response.body;
     if (read === undefined) texts.push(await response.text());
     else if (read === "close")

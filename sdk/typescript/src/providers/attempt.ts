@@ -5,11 +5,11 @@ import { usageIn } from "./bedrock.js";
 import { Bill, fitsRelease, hasInput, type Items, NOTHING_BILLED, omitsInput, omitsTokens } from "./bill.js";
 import type { Tokens } from "./caps.js";
 import { dimensionsOf } from "./dimensions.js";
-import { type Estimates, needsUsage } from "./estimates.js";
+import { type Estimates, mirrorsProvider, needsUsage } from "./estimates.js";
 import { longTokenQuota } from "./maximum.js";
 import { ESTIMATE } from "./profile.js";
 import { type Head, observe, type Quota, quotasInError, quotasInHeaders } from "./quotas.js";
-import { classify, statusOf } from "./rejections.js";
+import { classify, isOverload, statusOf } from "./rejections.js";
 import type { Endpoint, Prompt } from "./request.js";
 import { httpDate, MINUTE_MS } from "./times.js";
 import { framingOf, Meter, type Used } from "./usage.js";
@@ -63,6 +63,8 @@ const NOTHING: Used = { input: 0, output: 0 };
 export class Attempt {
   /** Set if the body is of interest. */
   meter: Meter | undefined;
+  /** Known after `finish`. */
+  isOverloaded = false;
   /** Set for a priced request, unless it was rejected or not sent. */
   bill: Bill | undefined;
   readonly #countsTokens: boolean;
@@ -148,6 +150,7 @@ export class Attempt {
     const error = meter?.error;
     const status = error && response && response.status < 400 ? statusOf(error) : (response?.status ?? 0);
 
+    if (response) this.isOverloaded = isOverload(status, response.headers);
     if (response && status >= 400) this.#result = classify(endpoint.provider, status, response, error);
     else if (!response || this.#ending === "broken") this.#result = { outcome: "failed" };
     else if (meter && prompt && isEstimate)
@@ -214,7 +217,23 @@ export class Attempt {
     if (counted && !countedWindowMs && !needsUsage(view)) return { used: counted, feedback };
     const used = this.#countsTokens ? this.#used() : {};
     const isEmpty = !this.plan.prompt && !used.input && !used.output;
-    return { used: isEmpty ? {} : used, counted, countedWindowMs, feedback };
+    return {
+      used: isEmpty ? {} : used,
+      counted: counted ?? this.#weighted(used, view),
+      countedWindowMs,
+      feedback,
+    };
+  }
+
+  /** Returns the usage as a provider counts it that weighs output, if the limits follow that. */
+  #weighted({ input, output }: Used, view: Resource | undefined): Tokens | undefined {
+    const { prompt, load, isEstimate } = this.plan;
+    if (!prompt || prompt.weight === 1 || !isEstimate || !output || !view || !mirrorsProvider(view))
+      return undefined;
+    return {
+      input: input ?? (load as Tokens).input,
+      output: prompt.weight * Math.min(output, ESTIMATE.sample_max),
+    };
   }
 
   /** True if the provider has not counted a plain request, and no budget or price would miss its load. */

@@ -20,6 +20,15 @@ export function modelIn(path: string): string | undefined {
   return path.slice(start + RULES.model_after.length, end) || undefined;
 }
 
+/** Returns the tokens that Bedrock takes from its quotas for each output token, or 1 for another provider. */
+export function outputWeight(hostname: string, path: string, named: () => string | undefined): number {
+  const model = modelIn(path) ?? (hostname.startsWith(RULES.host_starts) ? named() : undefined);
+  if (model === undefined) return 1;
+  return (
+    RULES.output_weights.find(({ contains }) => contains.some((part) => model.includes(part)))?.weight ?? 1
+  );
+}
+
 /** Returns the usage that headers report. The bodies of many models have none. */
 export function usageIn(headers: Headers): { input?: number; output?: number } {
   const [input, output] = [RULES.usage_headers.input, RULES.usage_headers.output].map(

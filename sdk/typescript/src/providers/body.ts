@@ -20,7 +20,6 @@ export interface Body {
   bytes: number;
   /** The body as it is sent, if it has been read. */
   content?: Content;
-  isCompressed?: boolean;
   /** The field `model` of a multipart form. */
   formModel?: string | undefined;
   /** The size of a form, if it is known. */
@@ -54,11 +53,7 @@ export async function readBody(
   );
   if (body && isStream(body)) init.body = bytes;
   const decoded = decompress(bytes, encoding.trim().toLowerCase());
-  return {
-    ...bodyOf(new TextDecoder().decode(decoded ?? bytes)),
-    content: bytes,
-    isCompressed: decoded !== undefined,
-  };
+  return { ...bodyOf(new TextDecoder().decode(decoded ?? bytes)), content: bytes };
 }
 
 /** Returns undefined for an unknown encoding, a corrupt body, or a result that is too large. */

@@ -76,7 +76,7 @@ export class Estimates {
 
   /** Returns what the provider charges on arrival and never corrects, unless the limits need the real usage. */
   arrivalCharge(endpoint: Endpoint, prompt: Prompt, view: Resource | undefined): Tokens | undefined {
-    if (this.#hasRunOut && this.#countsMaximum === false) return undefined;
+    if (prompt.weight > 1 || (this.#hasRunOut && this.#countsMaximum === false)) return undefined;
     const isOnArrival = endpoint.reservation?.on_arrival && this.identify(endpoint);
     if (!view || !isOnArrival || !mirrorsProvider(view)) return undefined;
     const charge = { input: prompt.measured, output: this.#reserved(endpoint, prompt, view) };
@@ -191,7 +191,7 @@ export function hasOnlyProviderQuotas(view: Resource | undefined): boolean {
 }
 
 /** Returns false for a resource whose limits need the real tokens. */
-function mirrorsProvider({ feedback, limits }: Resource): boolean {
+export function mirrorsProvider({ feedback, limits }: Resource): boolean {
   const isMirror = (limit: Limit) =>
     limit.kind !== "rate" ||
     (["one", "load"].includes(limit.cost ?? "load") && (windowOf(limit) ?? 0) <= DAY_MS);

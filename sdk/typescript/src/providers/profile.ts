@@ -2,10 +2,13 @@
 
 import { PROVIDERS } from "../data.generated.js";
 import { invalid, isObject } from "../validate.js";
+import { modelIn } from "./bedrock.js";
 
 export interface Format {
   generate: string[];
   embed: string[];
+  /** The endpoints that make a model work, although their text does not predict the usage. */
+  starts: string[];
   input: string[];
   schemas: string[];
   hidden_input: string[];
@@ -33,6 +36,7 @@ export interface Provider {
   rejections: string[];
   identity?: { host: string; header: string };
   limited_separately?: string[];
+  model_after?: string[];
   uncounted?: number[];
   reserves?: Reservation[];
 }
@@ -51,21 +55,52 @@ export function formatOf(provider: Provider): Format | undefined {
   return formats.get(provider.format);
 }
 
-/** Names the provider of a URL. The SDK decides where the URL does not, as for `/v1/models`. */
-export function detect(url: URL, userAgent = ""): string {
-  const sdk = /(?:^|^Azure|ai-sdk[/-])(openai|anthropic)\//i.exec(userAgent)?.[1];
-  return firstMatch(PROVIDERS.detect, url) ?? sdk?.toLowerCase() ?? "http";
+/** The facts beside its URL that decide a request's profile. */
+export interface Clues {
+  userAgent?: string | undefined;
+  /** The same request on a provider's global host, if `install` has matched that. */
+  derived?: URL | undefined;
+  mayBeBedrock?: boolean;
 }
 
-/** Names the provider of a URL for a resource that has rejected the load of plain HTTP. */
-export function detectForTokens(url: URL): string | undefined {
-  return firstMatch(PROVIDERS.detect_for_tokens, url);
+/** Names the provider of a request. The SDK decides where the URL does not, as for `/v1/models`. */
+export function detect(url: URL, { userAgent = "", derived, mayBeBedrock }: Clues = {}): string {
+  const [own, global] = [detectByUrl(url), derived && detectByUrl(derived)];
+  // Many providers have OpenAI's paths, and only the host tells them apart.
+  if (global && (!own || (own === "openai" && providerNamed(global).format === "openai"))) return global;
+  if (own) return own;
+  if (mayBeBedrock && modelIn(url.pathname)) return "bedrock";
+  const sdk = PROVIDERS.detect_by_agent.find(
+    ({ starts, contains }) =>
+      starts.some((text) => userAgent.startsWith(text)) || contains.some((text) => userAgent.includes(text)),
+  );
+  return sdk?.provider ?? "http";
 }
 
-function firstMatch(rules: { host?: string; path?: string; provider: string }[], url: URL) {
-  return rules.find(({ host, path }) =>
-    host === undefined ? url.pathname.includes(path ?? "") : isWithin(url.hostname, host),
+export function detectByUrl(url: URL): string | undefined {
+  return firstMatch(PROVIDERS.detect, url);
+}
+
+/** Names the provider of a plain request whose resource counts tokens. */
+export function detectForTokens(url: URL, derived?: URL): string | undefined {
+  const rules = PROVIDERS.detect_for_tokens;
+  return firstMatch(rules, url) ?? (derived && firstMatch(rules, derived));
+}
+
+function firstMatch(rules: { host?: string; path?: string; ends?: string; provider: string }[], url: URL) {
+  const [hostname, pathname] = [url.hostname, decodedPath(url)];
+  return rules.find(
+    ({ host, path = "", ends = "" }) =>
+      pathname.includes(path) && pathname.endsWith(ends) && (host === undefined || isWithin(hostname, host)),
   )?.provider;
+}
+
+export function decodedPath({ pathname }: URL): string {
+  try {
+    return pathname.includes("%") ? decodeURIComponent(pathname) : pathname;
+  } catch {
+    return pathname;
+  }
 }
 
 /** Returns true for a domain and its subdomains. */
@@ -132,13 +167,13 @@ export function tokens(bytes: number): number {
 }
 
 /** Formats one of RateQueue's own errors as the provider would. */
-export function errorBody(provider: Provider, status: number, code: string, message: string): string {
+export function errorBody(provider: Provider, status: number, code: string, message: string): object {
   const values = new Map<unknown, unknown>([
     ["$status", status],
     ["$code", code],
     ["$message", message],
   ]);
   const template = formatOf(provider)?.error ?? PROVIDERS.plain_error;
-  // Filled first and serialized afterwards, so that a message cannot act as a placeholder.
-  return JSON.stringify(JSON.parse(JSON.stringify(template), (_, value) => values.get(value) ?? value));
+  // Filled after parsing, so that a message cannot act as a placeholder.
+  return JSON.parse(JSON.stringify(template), (_, value) => values.get(value) ?? value);
 }

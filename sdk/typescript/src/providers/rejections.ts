@@ -42,6 +42,11 @@ export function statusOf(error: object): number {
   );
 }
 
+/** Returns true if the provider is overloaded. A response of RateQueue's proxy says nothing about that. */
+export function isOverload(status: number, headers: Headers): boolean {
+  return ERRORS.overloaded.includes(status) && !headers.has("ratequeue-error");
+}
+
 /** Returns the outcome of an error, and the delay that a throttled request is asked to wait. */
 export function classify(
   provider: Provider,

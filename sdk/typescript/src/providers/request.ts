@@ -2,11 +2,12 @@
 
 import { Buffer } from "node:buffer";
 import { isObject } from "../validate.js";
-import { modelIn } from "./bedrock.js";
+import { modelIn, outputWeight } from "./bedrock.js";
 import type { Body } from "./body.js";
 import {
   BILLING,
   counts,
+  decodedPath,
   ESTIMATE,
   type Format,
   formatOf,
@@ -19,12 +20,6 @@ import {
 } from "./profile.js";
 import { type PaidWork, WORK_RULES, type WorkRule, workOf } from "./work.js";
 
-export interface Model {
-  name: string;
-  /** True if the request is sent without a lease when the model has no resource. */
-  optional: boolean;
-}
-
 /** The properties of a request that its estimate depends on. */
 export interface Prompt {
   /** The tokens in the request's text. */
@@ -35,6 +30,8 @@ export interface Prompt {
   hiddenInput: boolean;
   /** True if the provider continues to generate after the response has ended. */
   background?: boolean;
+  /** The times that each output token counts against the provider's quotas. */
+  weight: number;
 }
 
 export class Endpoint {
@@ -55,20 +52,28 @@ export class Endpoint {
     readonly method: string,
     readonly url: URL,
   ) {
-    this.#path = decoded(url.pathname);
+    this.#path = decodedPath(url);
     const is = (ends: string[] = []) => this.isPostTo(ends);
     this.format = formatOf(provider);
-    this.kind = (["generate", "embed"] as const).find((kind) => is(this.format?.[kind]));
+    const kind = (["generate", "embed"] as const).find((each) => is(this.format?.[each]));
+    this.kind = kind && !is(ESTIMATE.not_prompts) ? kind : undefined;
     this.mayHaveUsage = method === "POST" && this.format !== undefined && !is(USAGE.not_after);
-    this.isFree = this.format !== undefined && (method !== "POST" || is(BILLING.free_after));
+    this.isFree = this.format !== undefined && !this.kind && (method !== "POST" || is(BILLING.free_after));
     this.isLimitedSeparately = is(provider.limited_separately);
     this.reservation = provider.reserves?.find(({ path }) => is([path]));
     this.#workRules = WORK_RULES.filter(({ paths }) => is(paths));
   }
 
-  /** Returns true for a POST whose path has one of these ends. */
+  /** Returns true for a POST whose path has one of these ends. A final `/*` stands for any last segment. */
   isPostTo(ends: readonly string[]): boolean {
-    return this.method === "POST" && ends.some((end) => this.#path.endsWith(end));
+    return this.method === "POST" && ends.some((end) => endsWith(this.#path, end));
+  }
+
+  /** Returns true if the request makes a model work, or is paid for otherwise. */
+  generates(body: Body): boolean {
+    return (
+      this.kind !== undefined || this.isPostTo(this.format?.starts ?? []) || this.work(body) !== undefined
+    );
   }
 
   /** True if `work` depends on the body. */
@@ -78,26 +83,21 @@ export class Endpoint {
 
   /** Returns the paid work that the load of a request does not show. */
   work(body: Body): PaidWork | undefined {
-    const listed = this.#workRules.length > 0 && workOf(this.#workRules, this.model(body)?.name, body);
+    const listed = this.#workRules.length > 0 && workOf(this.#workRules, this.model(body), body);
     if (listed) return listed;
     const { json } = body;
     const isBackground = this.kind === "generate" && isObject(json) && json[BILLING.background_key] === true;
     return isBackground && !this.#maximum(json) ? { pricedBy: [] } : undefined;
   }
 
-  model({ json, formModel, isCompressed = false }: Body): Model | undefined {
+  /** Returns the model that the request names. */
+  model({ json, formModel }: Body): string | undefined {
     if (this.method !== "POST") return undefined;
-    let skipped = false;
-    for (const marker of ESTIMATE.model_after) {
+    for (const marker of this.provider.model_after ?? ESTIMATE.model_after) {
       const name = this.#path.split(marker)[1]?.split(/[/:]/)[0];
-      if (!name) continue;
-      skipped = marker === "/models/" && ESTIMATE.not_models.includes(name);
-      if (!skipped) return { name, optional: false };
+      if (name && !(marker === "/models/" && ESTIMATE.not_models.includes(name))) return name;
     }
-    const [name] = strings(json, "model");
-    if (name) return { name, optional: skipped || isCompressed };
-    const other = formModel || modelIn(this.#path);
-    return other ? { name: other, optional: true } : undefined;
+    return strings(json, "model")[0] || formModel || modelIn(this.#path);
   }
 
   /** Returns the output that `reservation` charges beside this many tokens of input. */
@@ -107,11 +107,13 @@ export class Endpoint {
   }
 
   /** Measures a request that generates or embeds. */
-  prompt({ json, bytes }: Body): Prompt | undefined {
+  prompt(body: Body): Prompt | undefined {
     const { format, kind, provider } = this;
     if (!format || !kind) return undefined;
+    const { json, bytes } = body;
+    const weight = outputWeight(this.url.hostname, this.#path, () => this.model(body));
     if (!isObject(json))
-      return { measured: tokens(bytes), maximum: undefined, cached: false, hiddenInput: false };
+      return { measured: tokens(bytes), maximum: undefined, cached: false, hiddenInput: false, weight };
 
     const text = measure(select(json, ...format.input), false);
     const schemas = measure(select(json, ...format.schemas), true);
@@ -121,6 +123,7 @@ export class Endpoint {
       cached: !provider.counts_cached && (text.marked || schemas.marked || hasCacheMarker(json)),
       hiddenInput: select(json, ...format.hidden_input).length > 0,
       background: json[BILLING.background_key] === true,
+      weight,
     };
   }
 
@@ -131,12 +134,10 @@ export class Endpoint {
   }
 }
 
-function decoded(path: string): string {
-  try {
-    return decodeURIComponent(path);
-  } catch {
-    return path;
-  }
+function endsWith(path: string, end: string): boolean {
+  if (!end.endsWith("/*")) return path.endsWith(end);
+  const last = path.lastIndexOf("/") + 1;
+  return last < path.length && path.endsWith(end.slice(0, -1), last);
 }
 
 function hasCacheMarker(object: Record<string, unknown>): boolean {

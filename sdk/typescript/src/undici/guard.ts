@@ -1,0 +1,91 @@
+/**
+ * Fails a request for an installed URL that has passed neither the installed `fetch` nor the global dispatcher.
+ *
+ * undici announces every request of every dispatcher on a diagnostics channel, too late to make it wait. A request
+ * that a layer has sent usually appears there within the layer's call. It appears later, and without any context,
+ * if it has waited for a connection, or if it is a redirect or a dispatcher's retry. So each request of a layer has
+ * a permit until its response, and a permit covers one undici request at a time.
+ */
+
+import { subscribe, unsubscribe } from "node:diagnostics_channel";
+import { ConfigurationError } from "../errors.js";
+import { activeMarks } from "../marks.js";
+import { processWide } from "../process-wide.js";
+import { restoreHook } from "./hook.js";
+import { type DispatchOptions, type Find, targetOf } from "./types.js";
+
+interface UndiciRequest extends DispatchOptions {
+  aborted: boolean;
+}
+
+export interface Permit {
+  origin: string;
+  /** The latest request under this permit. */
+  request?: UndiciRequest;
+}
+
+const { permits, unsuccessful } = processWide("guard", () => ({
+  permits: new Set<Permit>(),
+  /** The requests whose status may cause a redirect or a retry. */
+  unsuccessful: new WeakSet<UndiciRequest>(),
+}));
+
+/** Keeps a permit open until `send` has its response. */
+export async function whileOpen(permit: Permit, send: () => Promise<Response>): Promise<Response> {
+  permits.add(permit);
+  try {
+    return await send();
+  } finally {
+    permits.delete(permit);
+  }
+}
+
+/** Returns a function that stops the guard. */
+export function startGuard(find: Find): () => void {
+  const onCreate = (message: unknown) => check((message as { request: UndiciRequest }).request, find);
+  const onHeaders = (message: unknown) => {
+    const { request, response } = message as { request: UndiciRequest; response: { statusCode: number } };
+    if (response.statusCode >= 300) unsuccessful.add(request);
+  };
+  subscribe("undici:request:create", onCreate);
+  subscribe("undici:request:headers", onHeaders);
+  return () => {
+    unsubscribe("undici:request:create", onCreate);
+    unsubscribe("undici:request:headers", onHeaders);
+  };
+}
+
+function check(request: UndiciRequest, find: Find): void {
+  const own = activeMarks()?.permit;
+  if (own) {
+    own.request = request;
+    return;
+  }
+  const url = targetOf(request);
+  const onEscape = url && find(url)?.onEscape;
+  if (!onEscape) return;
+  const { origin } = new URL(url);
+  if (claimPermit(request, origin)) return;
+
+  restoreHook();
+  const error = new ConfigurationError(
+    `install cannot limit a request to ${origin}, because it has its own undici dispatcher and does not use the ` +
+      "installed fetch. Create its client after install, pass it rq.fetch, or exempt the URL with null.",
+  );
+  onEscape(error.message);
+  // undici calls one of these before it writes anything, and fails the request if that throws.
+  const refuse = () => {
+    throw error;
+  };
+  Object.assign(request, { onConnect: refuse, onRequestStart: refuse });
+}
+
+function claimPermit(request: UndiciRequest, origin: string): boolean {
+  for (const permit of permits) {
+    const last = permit.request;
+    if (last ? !last.aborted && !unsuccessful.has(last) : permit.origin !== origin) continue;
+    permit.request = request;
+    return true;
+  }
+  return false;
+}
