@@ -17,6 +17,7 @@ use crate::cold_start::Creator;
 use crate::local::{self, Decision, Grant};
 use crate::options::Options;
 use crate::provider::request::{Request, Tokens};
+use crate::provider::route::TokenLimits;
 use crate::provider::{earmark, maximum};
 use crate::rejection::Rejection;
 use crate::resources::Resource;
@@ -61,12 +62,52 @@ pub async fn admit(
     if !(may_skip && resource.definition().has_only_provider_quotas()) {
         return admit_maximum(proxy, resource, request, options).await.map(Some);
     }
+    // A budget may have been added since.
+    refresh_in_background(proxy, resource);
+    Ok(None)
+}
+
+/// Admits a load of 1, unless the resource has one of `token_limits`. A node would accept that load.
+pub async fn admit_unless_tokens_count(
+    proxy: &Proxy,
+    resource: &Arc<Resource>,
+    request: &Request,
+    options: &Options,
+    token_limits: TokenLimits,
+) -> Result<(Permit, Loads), Rejection> {
+    let check = || match token_limits.find(&resource.definition().limits) {
+        Some(limit) => Err(Rejection::counts_tokens(&resource.name, limit)),
+        None => Ok(()),
+    };
+    let creator = warm_up(proxy, resource).await;
+    let needs_read = match check() {
+        // An old copy is enough to switch to another profile, but not to fail.
+        Err(error) if token_limits == TokenLimits::All || resource.is_fresh() => return Err(error),
+        Err(_) => true,
+        Ok(()) => resource.definition().limits.is_empty(),
+    };
+    let (permit, loads) = admit_maximum(proxy, resource, request, options).await?;
+    drop(creator);
+
+    let Permit::Lease(held) = permit else { return check().map(|()| (permit, loads)) };
+    if !needs_read {
+        refresh_in_background(proxy, resource);
+        return Ok((Permit::Lease(held), loads));
+    }
+    // The grant may have created the resource from a template.
+    resource.refresh(&proxy.client).await;
+    let Err(error) = check() else { return Ok((Permit::Lease(held), loads)) };
+    if let Err(cause) = held.abandon().await {
+        resource.warn_once("cannot release a lease", &cause);
+    }
+    Err(error)
+}
+
+fn refresh_in_background(proxy: &Proxy, resource: &Arc<Resource>) {
     if !resource.is_fresh() {
-        // A budget may have been added since.
         let (client, resource) = (proxy.client.clone(), Arc::clone(resource));
         tokio::spawn(async move { resource.refresh(&client).await });
     }
-    Ok(None)
 }
 
 /// Admits a request, and reserves the maximum output if the resource needs that, unless a lane or a
@@ -151,8 +192,9 @@ async fn admit_load(
         let down_until = if let Some(until) = down_until(proxy, resource, can_grant) {
             until
         } else {
-            let wait = proxy.args.wait.saturating_sub(began.elapsed());
-            let body = acquire_body(resource, request, reserved.unwrap_or(estimate), options, wait);
+            let wait = options.wait.saturating_sub(began.elapsed());
+            let load = reserved.unwrap_or(estimate);
+            let body = acquire_body(resource, request, load, options, wait);
             let Some(result) = acquire(proxy, resource, body).await else { continue };
             match result {
                 Err(error) if error.is_unavailable() && choice != OnUnavailable::Deny => {
@@ -169,7 +211,7 @@ async fn admit_load(
 
         let OnUnavailable::Local(share) = choice else { return Ok(Permit::Degraded(None)) };
         let max_wait = resource.definition().max_wait_ms().map(Duration::from_millis);
-        let deadline = began + proxy.args.wait.min(max_wait.unwrap_or(Duration::MAX));
+        let deadline = began + options.wait.min(max_wait.unwrap_or(Duration::MAX));
         let load = request.load(estimate);
         if let Some(grant) = wait_locally(resource, share, &load, deadline, down_until).await? {
             return Ok(Permit::Degraded(Some(grant)));
@@ -181,7 +223,7 @@ fn acquire_body(
     resource: &Resource,
     request: &Request,
     load: Tokens,
-    Options { place, metadata, paid }: &Options,
+    Options { place, metadata, paid, tries_in_outage, .. }: &Options,
     wait: Duration,
 ) -> AcquireRequest {
     let mut body = AcquireRequest::default();
@@ -192,6 +234,7 @@ fn acquire_body(
     body.earmark = earmark::of(request, load, &resource.estimates.lock(), place.lane_or_default());
     body.priced_by = request.priced_by().map(<[String]>::to_vec);
     body.paid.clone_from(paid);
+    body.try_in_outage = *tries_in_outage;
     body
 }
 

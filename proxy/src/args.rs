@@ -57,9 +57,10 @@ pub struct Args {
     /// and if the request declines it
     #[arg(long)]
     pub(crate) stream_usage: bool,
-    /// Maximum time in the queue; the resource's own maximum also applies
-    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration)]
-    pub(crate) wait: Duration,
+    /// Maximum time in the queue; the resource's own maximum also applies. With this flag, requests
+    /// also wait during an outage of the provider [default: 10m, or 4m for Node.js's fetch]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub(crate) wait: Option<Duration>,
     /// Behavior during an outage of the cluster: deny, allow, or local=FRACTION to enforce that share of
     /// the last known limits in this process
     #[arg(long, value_name = "CHOICE", default_value = "deny", value_parser = on_unavailable)]

@@ -216,14 +216,11 @@ fn warn_about_bill(resource: &Resource, feedback: &mut Feedback, spend: Option<u
     }
     // This replaces the warning for a lease without a bill.
     feedback.lacks_usage = false;
-    let problem = match spend {
-        Some(_) => "a response has no usage, so its spend is an estimate",
-        None => "a response has no usage, so its charge to budgets is an estimate",
+    let consequence = match spend {
+        Some(_) => "its spend is an estimate",
+        None => "its charge to budgets is an estimate",
     };
-    resource.warn_once(
-        problem,
-        &r#"an OpenAI chat stream reports it only with "stream_options": {"include_usage": true}"#,
-    );
+    resource.warn_once("a billed response has no usage", &consequence);
 }
 
 fn is_plain_stream(headers: &HeaderMap) -> bool {

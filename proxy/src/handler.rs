@@ -12,7 +12,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use ratequeue_api::name;
 use reqwest::Url;
 
-use crate::admission::{Loads, Permit, admit};
+use crate::admission::{Loads, Permit, admit, admit_unless_tokens_count};
 use crate::args::Args;
 use crate::body::{Received, Unread};
 use crate::buffer::Space;
@@ -23,10 +23,12 @@ use crate::origin;
 use crate::outgoing::Outgoing;
 use crate::provider::attempt::Attempt;
 use crate::provider::request::{self, Endpoint, decoded_path};
-use crate::provider::{Provider, bedrock, header, is_read, stream_usage};
+use crate::provider::route::{Route, Settings};
+use crate::provider::{Provider, header, is_read, stream_usage};
 use crate::rejection::Rejection;
 use crate::resources::Resource;
 use crate::state::Proxy;
+use crate::template::Template;
 
 /// Paths below this are served by the proxy itself.
 const OWN_PATHS: &str = "/_ratequeue/";
@@ -71,38 +73,25 @@ async fn respond(
     }
     let body = Unread::new(&head.headers, body);
     let url = proxy.upstream.url(&head.uri);
-    let provider = provider(proxy, &head, url.as_ref().unwrap_or(&proxy.upstream.base));
+    let route = route(&proxy.args, &head, url.as_ref().unwrap_or(&proxy.upstream.base));
     // The client resends the request, so this response is not recorded as an error.
     if allowed.is_ok() && options::are_withheld(&proxy.args, &head.headers) {
-        return Rejection::asks_for_tenant().response(provider).map(Either::Left);
+        return Rejection::asks_for_tenant().response(route.provider).map(Either::Left);
     }
 
-    match async { forward(proxy, provider, allowed.and(url)?, head, body, paid).await }.await {
+    match async { forward(proxy, route, allowed.and(url)?, head, body, paid).await }.await {
         Ok(response) => response.map(Either::Right),
         Err(rejection) => {
             proxy.record(&rejection);
-            rejection.response(provider).map(Either::Left)
+            rejection.response(route.provider).map(Either::Left)
         }
     }
 }
 
-fn provider(proxy: &Proxy, head: &Parts, url: &Url) -> &'static Provider {
-    Provider::named(proxy.args.provider.as_deref().unwrap_or_else(|| {
-        let (path, user_agent) = (decoded_path(url), header(&head.headers, "user-agent"));
-        match Provider::detect(url.host_str().unwrap_or_default(), &path, user_agent) {
-            // Without `{model}`, the resource may be sized for Bedrock requests with a load of 1.
-            "http" if proxy.args.resource.has_model() && bedrock::model_in(&path).is_some() => {
-                "bedrock"
-            }
-            detected => detected,
-        }
-    }))
-}
-
-/// Returns the profile for a resource that has rejected the load of plain HTTP.
-fn provider_for_tokens(proxy: &Proxy, url: &Url) -> Option<&'static Provider> {
-    let name = Provider::detect_for_tokens(url.host_str().unwrap_or_default(), &decoded_path(url));
-    name.filter(|_| proxy.args.provider.is_none()).map(Provider::named)
+fn route(args: &Args, head: &Parts, url: &Url) -> Route {
+    let settings =
+        Settings { provider: args.provider.as_deref(), has_model: args.resource.has_model() };
+    Route::new(settings, head.method == Method::POST, url, header(&head.headers, "user-agent"))
 }
 
 fn own_response(proxy: &Proxy, path: &str) -> Response<String> {
@@ -122,7 +111,7 @@ fn own_response(proxy: &Proxy, path: &str) -> Response<String> {
 
 async fn forward(
     proxy: &Arc<Proxy>,
-    provider: &'static Provider,
+    route: Route,
     url: Url,
     head: Parts,
     body: Unread,
@@ -133,37 +122,30 @@ async fn forward(
     }
     let options = Options::read(&proxy.args, &head.headers)?;
     let mut space = proxy.buffer.space();
-    let (body, mut request) = read(proxy, provider, &head, &url, body, &mut space).await?;
+    let (body, mut request) = read(proxy, route.provider, &head, &url, body, &mut space).await?;
     let is_metered = request.endpoint != Endpoint::Unmetered;
     let mut outgoing = Outgoing { head, url, body, is_metered, with_usage: None };
 
     let (mut exchange, mut may_have_expired) = (Exchange::new(proxy), false);
     let lane = options.place.lane.as_deref();
-    if let Some((name, is_optional)) = resource_name(proxy, &outgoing.head, &request, lane)? {
+    if let Some(name) = resource_name(&proxy.args.resource, route, &request, lane)? {
         let resource = proxy.resources.get(&name);
         let (began, _waiting) = (Instant::now(), Counted::new(&proxy.metrics.waiting));
-        let admission = admit_any_load(proxy, &resource, &mut request, &options, &outgoing);
+        let admission = admit_any_load(proxy, &resource, route, &mut request, &options, &outgoing);
         let admission = space.wait(&resource, &options.place, admission);
-        match proxy.stopping.run_until_cancelled(admission).await.ok_or_else(shutting_down)? {
-            Ok(None) => {}
-            Ok(Some((permit, loads))) => {
-                proxy.metrics.wait_seconds.observe(began.elapsed().as_secs_f64());
-                may_have_expired = began.elapsed() >= STALE_AFTER && has_sdk_token(&outgoing.head);
-                outgoing.is_metered = request.endpoint != Endpoint::Unmetered;
-                let may_ask =
-                    stream_usage::may_ask(&request, &outgoing.url, &outgoing.head.headers);
-                let (provider, lane) = (request.provider, options.place.lane_or_default());
-                let mut attempt = Attempt::new(request, loads.estimate);
-                attempt.is_reserved = loads.reserved.is_some();
-                exchange.admit(provider, Arc::clone(&resource), permit, attempt, lane);
-                if may_ask && (exchange.is_billed() || proxy.args.stream_usage) {
-                    ask_for_usage(proxy, resource, &mut outgoing).await?;
-                }
+        let admitted = proxy.stopping.run_until_cancelled(admission).await;
+        if let Some((permit, loads)) = admitted.ok_or_else(shutting_down)?? {
+            proxy.metrics.wait_seconds.observe(began.elapsed().as_secs_f64());
+            may_have_expired = began.elapsed() >= STALE_AFTER && has_sdk_token(&outgoing.head);
+            outgoing.is_metered = request.endpoint != Endpoint::Unmetered;
+            let may_ask = stream_usage::may_ask(&request, &outgoing.url, &outgoing.head.headers);
+            let (provider, lane) = (request.provider, options.place.lane_or_default());
+            let mut attempt = Attempt::new(request, loads.estimate);
+            attempt.is_reserved = loads.reserved.is_some();
+            exchange.admit(provider, Arc::clone(&resource), permit, attempt, lane);
+            if may_ask && (exchange.is_billed() || proxy.args.stream_usage) {
+                ask_for_usage(proxy, resource, &mut outgoing).await?;
             }
-            Err(rejection) if rejection.lacks_resource() && is_optional => {
-                resource.warn_once("a request is not limited", &rejection);
-            }
-            Err(rejection) => return Err(rejection),
         }
     }
     space.keep()?;
@@ -178,23 +160,34 @@ async fn forward(
     Ok(response)
 }
 
-/// Admits a request. If the resource rejects the load of plain HTTP, `request` changes to one whose
-/// load has dimensions.
+/// Admits a request. If the load of plain HTTP does not suit the resource, `request` changes to one
+/// whose load has dimensions.
 async fn admit_any_load(
     proxy: &Proxy,
     resource: &Arc<Resource>,
+    route: Route,
     request: &mut request::Request,
     options: &Options,
     Outgoing { head, url, body, .. }: &Outgoing,
 ) -> Result<Option<(Permit, Loads)>, Rejection> {
     loop {
-        match admit(proxy, resource, request, options).await {
+        let result = if let Some(limits) = route.token_limits(request) {
+            let admission = admit_unless_tokens_count(proxy, resource, request, options, limits);
+            // Boxed, so that no other waiter has the memory of this future.
+            Box::pin(admission).await.map(Some)
+        } else {
+            admit(proxy, resource, request, options).await
+        };
+        match result {
             Err(error) if request.has_unit_load && error.needs_dimensions() => {
                 if is_read(head.method.as_str()) {
                     request.has_unit_load = false;
-                } else {
-                    let provider = provider_for_tokens(proxy, url).ok_or(error)?;
+                } else if let Some(provider) = route.for_tokens {
                     *request = inspect(proxy, provider, head, url, body).await?;
+                } else if route.is_plain_by_default {
+                    return Err(error.lacking_provider());
+                } else {
+                    return Err(error);
                 }
             }
             result => return result,
@@ -231,38 +224,25 @@ fn shutting_down() -> Rejection {
     Rejection::new(status, "shutting-down", "the proxy is shutting down").retryable()
 }
 
-/// Returns the resource of a request, and true if the request is forwarded without a lease when that
-/// does not exist. Returns `None` if it has no resource.
+/// Returns the resource of a request. A read or an upload has none if the name needs a model.
 fn resource_name(
-    proxy: &Proxy,
-    head: &Parts,
+    template: &Template,
+    route: Route,
     request: &request::Request,
     lane: Option<&str>,
-) -> Result<Option<(String, bool)>, Rejection> {
-    let template = &proxy.args.resource;
-    let (model, is_optional) = match request.model.as_deref() {
-        Some(model) if template.has_model() => (Some(model), request.is_model_optional),
-        None if template.needs_model() => (request.stand_in_model(), true),
-        Some(_) | None => (None, false),
+) -> Result<Option<String>, Rejection> {
+    let model = if template.needs_model() {
+        let Some(model) = route.model(request) else { return Ok(None) };
+        Some(model)
+    } else {
+        request.model.as_deref().filter(|_| template.has_model())
     };
-    if model.is_some() || !template.needs_model() {
-        let name = template.fill(lane, model).ok_or_else(|| Rejection::lacks_lane(template))?;
-        if name::is_resource(&name) {
-            return Ok(Some((name, is_optional)));
-        }
-        if !is_optional {
-            let part = if model.is_some() { "model" } else { "lane" };
-            let message = format!("the {part} does not form a valid resource name");
-            return Err(Rejection::bad_request(message));
-        }
+    let name = template.fill(lane, model).ok_or_else(|| Rejection::lacks_lane(template))?;
+    if name::is_resource(&name) {
+        return Ok(Some(name));
     }
-    // Two warnings, so that a file upload does not suppress the one for a prompt.
-    if request.endpoint.has_prompt() {
-        proxy.warn_once("a prompt has no valid model, so it is not limited");
-    } else if head.method == Method::POST {
-        proxy.warn_once("a POST has no valid model, so it is not limited");
-    }
-    Ok(None)
+    let part = if model.is_some() { "model" } else { "lane" };
+    Err(Rejection::bad_request(format!("the {part} does not form a valid resource name")))
 }
 
 /// Reads and inspects a body. One above `--max-body` is rejected if it is a prompt, or if it may be

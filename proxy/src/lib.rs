@@ -9,7 +9,7 @@
 //!   state.rs      state shared by all connections
 //!   handler.rs    one request: read the body, acquire, forward
 //!   origin.rs     requests from web pages
-//!   options.rs    the `RateQueue-` headers of a request
+//!   options.rs    the options of an acquire, from flags and headers
 //!   template.rs   the placeholders in the resource's name
 //!   body.rs       buffering or streaming a request's body
 //!   buffer.rs     sharing the memory for bodies among the waiters

@@ -1,6 +1,7 @@
-//! The `RateQueue-*` request headers, which set the options of an acquire.
+//! The options of an acquire, which the flags and a request's headers set.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use hyper::HeaderMap;
 use hyper::header::HeaderValue;
@@ -22,6 +23,13 @@ pub const PAID: &str = "ratequeue-paid";
 pub const PREFIX: &str = "ratequeue-";
 /// A client has `RateQueue-*` headers, and resends the request with them if the proxy asks.
 pub const WITHHELD: &str = "tenant-withheld";
+/// Node.js's `fetch` sends this with every request, whatever the SDK's `User-Agent`.
+const FETCH_MODE: &str = "sec-fetch-mode";
+
+/// The longest wait without `--wait`.
+const WAIT: Duration = Duration::from_secs(10 * 60);
+/// That `fetch` fails after five minutes without a response. This leaves a minute for the upstream.
+const FETCH_WAIT: Duration = Duration::from_secs(4 * 60);
 
 #[derive(Debug)]
 pub struct Options {
@@ -29,13 +37,20 @@ pub struct Options {
     pub metadata: BTreeMap<String, String>,
     /// Set if the client's own lease pays for the request: the budgets that it has charged.
     pub paid: Option<Vec<String>>,
+    /// The longest time in the queue.
+    pub wait: Duration,
+    /// True if the request gets the provider's own error during its outage, instead of waiting.
+    pub tries_in_outage: bool,
 }
 
 impl Options {
     pub fn read(args: &Args, headers: &HeaderMap) -> Result<Self, Rejection> {
+        let wait =
+            args.wait.unwrap_or(if headers.contains_key(FETCH_MODE) { FETCH_WAIT } else { WAIT });
         let headers = if args.ignore_headers { &HeaderMap::new() } else { headers };
         let place = Place { priority: priority(args, headers)?, lane: lane(args, headers)? };
-        Ok(Self { place, metadata: metadata(headers)?, paid: paid(headers)? })
+        let (metadata, paid) = (metadata(headers)?, paid(headers)?);
+        Ok(Self { place, metadata, paid, wait, tries_in_outage: args.wait.is_none() })
     }
 }
 

@@ -3,15 +3,16 @@
 use std::error::Error;
 
 use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
-use hyper::{Response, StatusCode};
+use hyper::{HeaderMap, Response, StatusCode};
 use ratequeue_api::client::ClientError;
 use ratequeue_api::error::ErrorCode;
 
-use crate::provider::Provider;
+use crate::provider::{ERROR_HEADER, Provider, final_retry_after_max_ms};
 use crate::template::Template;
 
 const UNAVAILABLE: &str = "unavailable";
 const LANE: &str = "lane";
+const LOAD: &str = "load";
 
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{message}")]
@@ -65,6 +66,22 @@ impl Rejection {
         Self { field: Some(LANE.into()), ..Self::bad_request(message) }
     }
 
+    /// Rejects a load of 1 for a limit on tokens, as a node does for a limit on a dimension.
+    pub fn counts_tokens(resource: &str, limit: &str) -> Self {
+        let message = format!(
+            "{resource}: the limit {limit} counts tokens. If it is meant to count this request as 1, \
+             pass --provider http."
+        );
+        Self { field: Some(LOAD.into()), ..Self::bad_request(message) }
+    }
+
+    /// Adds the remedy to the rejection of a load of 1, for a request that has no other profile.
+    pub fn lacking_provider(mut self) -> Self {
+        self.message += " The proxy does not recognize this URL, so it cannot count the request's \
+                         tokens. Name the API's format with --provider.";
+        self
+    }
+
     pub fn unavailable(message: String) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, UNAVAILABLE, message)
     }
@@ -96,7 +113,7 @@ impl Rejection {
 
     /// Returns true if the limits or prices need other dimensions than the load has.
     pub fn needs_dimensions(&self) -> bool {
-        self.field.as_deref() == Some("load")
+        self.field.as_deref() == Some(LOAD)
     }
 
     /// Returns true if a budget of money needs a price that covers the request.
@@ -110,12 +127,6 @@ impl Rejection {
         self.field.as_deref().filter(|field| *field == LANE || is_key(field))
     }
 
-    /// Returns true if the resource does not exist, or is outside the scope of the proxy's key.
-    pub fn lacks_resource(&self) -> bool {
-        let codes = [ErrorCode::ResourceNotFound, ErrorCode::Forbidden];
-        self.budget.is_none() && codes.iter().any(|it| it.as_str() == self.code)
-    }
-
     pub fn response(&self, provider: &Provider) -> Response<String> {
         let advice = match self.missing() {
             Some(LANE) => {
@@ -125,16 +136,20 @@ impl Rejection {
             None => "",
         };
         let message = format!("RateQueue: {}{advice} ({})", self.message, self.code);
-        let mut response =
-            Response::new(provider.error_body(self.status.as_u16(), self.code, &message));
+        let mut body = provider.error_body(self.status.as_u16(), self.code, &message);
+        // Some SDKs show a program the body of an error, but not its headers.
+        if let (Some(members), Some(budget)) = (body.as_object_mut(), self.budget.as_deref()) {
+            members.insert("budget".to_owned(), budget.into());
+        }
+        let mut response = Response::new(body.to_string());
         *response.status_mut() = self.status;
         let should_retry = if self.should_retry { "true" } else { "false" };
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         headers.insert("x-should-retry", HeaderValue::from_static(should_retry));
-        headers.insert("ratequeue-error", HeaderValue::from_static(self.code));
+        headers.insert(ERROR_HEADER, HeaderValue::from_static(self.code));
         if let Some(ms) = self.retry_after_ms {
-            headers.insert(RETRY_AFTER, ms.div_ceil(1_000).into());
+            self.add_delay(headers, ms);
         }
         if let Some(budget) = self.budget.as_ref().and_then(|name| name.parse().ok()) {
             headers.insert("ratequeue-budget", budget);
@@ -143,6 +158,16 @@ impl Rejection {
             headers.insert("ratequeue-missing", field);
         }
         response
+    }
+
+    /// States a delay. An SDK that retries regardless must not sleep until a monthly budget is renewed.
+    fn add_delay(&self, headers: &mut HeaderMap, ms: u64) {
+        let seconds = ms.div_ceil(1_000);
+        headers.insert("ratequeue-retry-after", seconds.into());
+        if self.should_retry || ms <= final_retry_after_max_ms() {
+            headers.insert(RETRY_AFTER, seconds.into());
+            headers.insert("retry-after-ms", ms.into());
+        }
     }
 }
 

@@ -32,6 +32,21 @@ async fn the_pace_follows_the_limit_in_a_success_and_in_a_rejection() {
 }
 
 #[tokio::test]
+async fn a_success_without_usage_or_headers_raises_an_open_quota() {
+    let setup = start_with_open_quotas(&["--provider", "http"]).await;
+    let pace = async || {
+        setup.exchange(200, "", "").await;
+        setup.wait_for_stat("/held", 0).await["limits"]["requests"]["pace"].as_u64().unwrap()
+    };
+    let first = pace().await;
+    let mut last = first;
+    for _ in 0..5 {
+        last = pace().await;
+    }
+    assert!(last > first, "the pace went from {first} to {last}");
+}
+
+#[tokio::test]
 async fn an_exhausted_quota_blocks_only_until_its_reset() {
     let setup = Setup::start(&["--provider", "github"]).await;
     // The date is 1,700,000,000 in Unix time, so the quota resets 2 s later.

@@ -66,13 +66,10 @@ async fn speech_and_transcriptions_need_a_price_and_are_billed_in_their_units() 
 }
 
 #[tokio::test]
-async fn a_batch_takes_the_lease_of_the_unknown_model_if_that_exists() {
+async fn a_batch_takes_the_lease_of_the_unknown_model() {
     let setup = start_with_budget(1_000_000, &[]).await;
     let batch = || setup.proxy.chat_at("/v1/batches").body("{}");
-    let response = send(batch());
-    setup.upstream.next().await.1.respond(200, "", "{}").await;
-    assert_eq!(response.await.unwrap().status(), 200);
-    setup.proxy.assert_logged_once("not limited").await;
+    assert_rejected(batch(), 500, "resource-not-found", false).await;
 
     let (client, path) = (&setup.node.client, "/v1/resources/llm%2Funknown");
     let limits = json!({"slots": {"kind": "concurrency", "quota": 1}});

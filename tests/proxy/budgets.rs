@@ -102,6 +102,7 @@ async fn a_rejection_names_the_exhausted_budget_and_ignored_metadata_cannot_avoi
     let request = setup.proxy.chat().header("RateQueue-Metadata", "user=other");
     let error = assert_rejected(request, 429, "limit-exceeded", false).await;
     assert!(error["error"]["message"].as_str().unwrap().contains("user:default"), "{error}");
+    assert_eq!(error["budget"], "user:default");
     let response = send(setup.proxy.chat()).await.unwrap();
     assert_eq!(response.headers()["ratequeue-budget"], "user:default");
 }
@@ -124,12 +125,9 @@ async fn a_rejection_by_a_budget_is_not_attributed_to_the_resource() {
     // The estimate of 210 tokens can never fit this user's budget of 100.
     let small = proxy.chat().header("RateQueue-Metadata", "user=small");
     assert_rejected(small, 400, "load-exceeds-capacity", false).await;
-    // Only the budget is missing here. If the proxy took the resource to be missing, it would
-    // forward the second request without a lease.
-    for request in [proxy.chat(), proxy.chat_at("/models/chat/completions")] {
-        let request = request.header("RateQueue-Metadata", "user=unknown");
-        assert_rejected(request, 400, "resource-not-found", false).await;
-    }
+    // Only the budget is missing here. A missing resource would have the status 500.
+    let unknown = proxy.chat().header("RateQueue-Metadata", "user=unknown");
+    assert_rejected(unknown, 400, "resource-not-found", false).await;
 
     // The next estimate is not capped at the small budget's 100 tokens.
     let response = send(proxy.chat());
@@ -147,7 +145,7 @@ async fn responses_without_usage_warn_once_and_a_background_one_bills_its_maximu
     let setup = start_with_budget(1_000_000, &["--provider", "openai"]).await;
     setup.exchange(200, "", USAGE).await.text().await.unwrap();
     assert_eq!(spent(&setup).await, 330);
-    assert!(!setup.proxy.log().contains("include_usage"));
+    assert!(!setup.proxy.log().contains("no usage"));
 
     for _ in 0..2 {
         let (response, mut peer) = setup.stream("").await;
@@ -156,7 +154,8 @@ async fn responses_without_usage_warn_once_and_a_background_one_bills_its_maximu
         response.text().await.unwrap();
     }
     // Each stream without usage is billed 35: 10 tokens of input and the 1 token of its text.
-    setup.proxy.assert_logged_once("include_usage").await;
+    setup.proxy.assert_logged_once("no usage: its spend is an estimate").await;
+    assert!(!setup.proxy.log().contains("include_usage"), "the proxy sets that option itself");
     assert_eq!(spent(&setup).await, 400);
 
     let body = r#"{"model": "m", "background": true, "max_output_tokens": 800}"#;

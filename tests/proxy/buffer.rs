@@ -15,8 +15,11 @@ const FLAGS: [&str; 4] = ["--max-body", "20000", "--max-buffered", "30000"];
 /// Builds a chat request whose body is padded to [`BODY_BYTES`].
 fn request(setup: &Setup, model: &str, priority: u8, lane: &str) -> RequestBuilder {
     let body = format!("{:BODY_BYTES$}", json!({"model": model}).to_string());
-    let request = setup.proxy.chat().header("RateQueue-Priority", priority.to_string());
-    request.header("RateQueue-Lane", lane).body(body)
+    with_place(setup.proxy.chat().body(body), priority, lane)
+}
+
+fn with_place(request: RequestBuilder, priority: u8, lane: &str) -> RequestBuilder {
+    request.header("RateQueue-Priority", priority.to_string()).header("RateQueue-Lane", lane)
 }
 
 /// Fills the buffer with waiters of priority 5 in the lane `a`, and returns them in order.
@@ -42,10 +45,11 @@ async fn a_request_for_another_resource_or_without_a_lease_displaces_the_last_wa
     let setup = Setup::start(&FLAGS).await;
     setup.node.client.create("llm%2Fidle", concurrency(1)).await;
     let _holder = setup.stream("").await;
-    // The first request is for another resource. The second has no model, and so needs no lease.
-    for model in ["idle", ""] {
+    // The first request is for another resource. The second is an upload, and so needs no lease.
+    let upload = setup.proxy.chat_at("/v1/files").body(" ".repeat(BODY_BYTES));
+    for newcomer in [request(&setup, "idle", 9, "a"), with_place(upload, 9, "a")] {
         let mut backlog = fill_buffer(&setup).await;
-        let response = send(request(&setup, model, 9, "a"));
+        let response = send(newcomer);
         let (_, peer) = setup.upstream.next().await;
         assert_displaced(backlog.pop().unwrap()).await;
         setup.wait_for_stat("/queue_depth", 2).await;

@@ -144,6 +144,7 @@ async fn reports_its_own_rejections_in_the_providers_format() {
     let _holder = setup.stream("").await;
     let body = assert_rejected(setup.proxy.chat(), 429, "wait-timeout", false).await;
     assert_eq!(body["error"]["code"], "wait-timeout");
+    assert_eq!(body.get("budget"), None);
     let anthropic = setup.proxy.chat_at("/v1/messages");
     assert_eq!(assert_rejected(anthropic, 429, "wait-timeout", false).await["type"], "error");
     setup.proxy.wait_for_metric("errors_total{code=\"wait-timeout\"} 2").await;

@@ -39,6 +39,15 @@ async fn rejects_invalid_flags_with_their_cause() {
 }
 
 #[tokio::test]
+async fn does_not_start_without_a_cluster() {
+    let args = ["proxy", "--upstream", DEAD_URL, "--resource", "r", "--listen", "127.0.0.1:0"];
+    let output = run(&args, &[("RATEQUEUE_URL", "off")]).await;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{stderr}");
+    assert!(stderr.contains("RATEQUEUE_URL") && stderr.contains("off"), "{stderr}");
+}
+
+#[tokio::test]
 async fn a_shutdown_rejects_waiters_and_finishes_streams() {
     let mut setup = Setup::start(&[]).await;
     assert_eq!(send(setup.proxy.get("/_ratequeue/healthz")).await.unwrap().status(), 200);

@@ -32,8 +32,7 @@ async fn an_upload_is_streamed_and_takes_a_lease_if_it_has_a_resource() {
         assert_eq!(response.await.unwrap().status(), 200);
         setup.wait_for_stat("/held", 0).await;
     }
-    // Only the upload without a model causes a warning.
-    setup.proxy.assert_logged_once("not limited").await;
+    assert!(!setup.proxy.log().contains("WARN"), "{}", setup.proxy.log());
 }
 
 #[tokio::test]

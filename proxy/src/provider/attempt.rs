@@ -7,6 +7,7 @@ use ratequeue_api::client::Outcome;
 use serde_json::Value;
 
 use super::bill::{INPUT, Items, OUTPUT, Units};
+use super::caps::Caps;
 use super::estimate::Estimates;
 use super::feedback::Feedback;
 use super::limits::Definition;
@@ -151,6 +152,7 @@ impl Attempt {
         (used != Usage::UNKNOWN || !quotas.is_empty()).then(|| Feedback {
             used,
             quotas,
+            is_early: true,
             ..Feedback::default()
         })
     }
@@ -292,6 +294,7 @@ impl Attempt {
             let (provider, headers) = (self.request.provider, &response.headers);
             (feedback.outcome, feedback.retry_after_ms) =
                 errors::classify(provider, status, headers, error, response.now_ms);
+            feedback.is_overloaded = errors::is_overload(status, headers);
         } else if end == End::Broken {
             feedback.outcome = Outcome::Failed;
         } else {
@@ -315,6 +318,7 @@ impl Attempt {
         } else if used.input.max(used.output) > Some(0) {
             feedback.used = used;
         }
+        feedback.counted = feedback.counted.or(self.weighted(feedback.used, resource));
         feedback.is_inexact =
             status < 300 && feedback.outcome == Outcome::Ok && self.lacks_count(reading);
         if status == 429 {
@@ -324,6 +328,16 @@ impl Attempt {
             feedback.quotas.extend(&response.quotas);
         }
         feedback
+    }
+
+    /// Returns the provider's count of a usage whose output has a weight, unless the resource's limits
+    /// need the real usage.
+    fn weighted(&self, used: Usage, resource: &Definition) -> Option<Tokens> {
+        let weight = self.request.output_weight;
+        let output = used.output.filter(|output| *output > 0 && weight > 1)?;
+        let input = used.input.unwrap_or(self.load.input);
+        let counted = Tokens { input, output: weight * output.min(DATA.estimate.sample_max) };
+        resource.only_mirrors_provider().then(|| Caps::default().apply(counted))
     }
 
     /// Returns true if the response to a prompt has finished without the provider's count.

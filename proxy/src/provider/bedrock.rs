@@ -1,5 +1,5 @@
-//! The parts of Amazon Bedrock's protocol that a profile cannot describe: its paths, usage headers
-//! and binary streams.
+//! The parts of Amazon Bedrock's protocol that a profile cannot describe: its paths, output
+//! weights, usage headers and binary streams.
 
 use std::io;
 
@@ -25,6 +25,15 @@ pub(super) struct Rules {
     model_after: String,
     endpoints: Vec<String>,
     usage_headers: UsageHeaders,
+    host_starts: String,
+    output_weights: Vec<OutputWeight>,
+}
+
+#[derive(Debug, Deserialize)]
+struct OutputWeight {
+    /// Parts of a model's name.
+    contains: Vec<String>,
+    weight: u64,
 }
 
 #[derive(Debug, Deserialize)]
@@ -34,10 +43,21 @@ struct UsageHeaders {
 }
 
 /// Returns the model id or ARN in a decoded path, or `None` if that is no path of Bedrock.
-pub fn model_in(path: &str) -> Option<&str> {
+pub(super) fn model_in(path: &str) -> Option<&str> {
     let rest = path.split_once(&DATA.bedrock.model_after)?.1;
     let model = DATA.bedrock.endpoints.iter().find_map(|endpoint| rest.strip_suffix(endpoint));
     model.filter(|model| !model.is_empty())
+}
+
+/// Returns the tokens that Bedrock's quotas count for each output token of a model, which AWS calls
+/// the burndown rate. It is 1 for any other provider.
+pub(super) fn output_weight(host: &str, path: &str, model: &str) -> u64 {
+    let Rules { host_starts, output_weights, .. } = &DATA.bedrock;
+    if !host.starts_with(host_starts) && model_in(path).is_none() {
+        return 1;
+    }
+    let applies = |rule: &&OutputWeight| rule.contains.iter().any(|part| model.contains(part));
+    output_weights.iter().find(applies).map_or(1, |rule| rule.weight)
 }
 
 /// Returns the usage that headers report. The bodies of many models have none.

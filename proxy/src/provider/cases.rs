@@ -19,8 +19,10 @@ use super::feedback::Feedback;
 use super::limits::{Definition, Limits};
 use super::maximum::reserve;
 use super::request::{Request, Tokens};
+use super::route::{Route, Settings, detect_for_tokens};
 use super::usage::Usage;
 use super::{Provider, earmark, stream_usage};
+use crate::rejection::Rejection;
 
 static FILE: LazyLock<Value> = LazyLock::new(|| {
     serde_json::from_str(include_str!("../../../sdk/conformance/provider_cases.json")).unwrap()
@@ -134,38 +136,87 @@ fn feedback(case: &Value, content_type: &str) -> Vec<Feedback> {
 
 #[test]
 fn every_table_has_a_test() {
+    // The proxy has no `install`.
     let tables = FILE.as_object().unwrap().iter().filter(|(_, value)| value.is_array());
     let mut tables: Vec<_> = tables.map(|(name, _)| name.as_str()).collect();
     tables.sort_unstable();
     assert_eq!(
         tables.join(" "),
-        "acquires bills caps detect endings exchanges maxima requests responses streams too_large \
-         usage usage_chunks usage_rejections usage_requests"
+        "acquires bills caps detect endings exchanges final_delays install maxima models requests \
+         responses streams token_limits too_large usage usage_chunks usage_rejections usage_requests"
     );
+}
+
+/// Returns the route and the request of a case with a `url`.
+fn routed(case: &Value) -> (Route, Request) {
+    let url = Url::parse(text(case, "url")).unwrap();
+    let is_post = case["method"].as_str().is_none_or(|method| method == "POST");
+    let has_model = case["resource"].as_str().is_none_or(|name| name.contains("{model}"));
+    let settings = Settings { provider: None, has_model };
+    let route = Route::new(settings, is_post, &url, text(case, "user_agent"));
+    (route, Request::inspect(route.provider, is_post, &url, &body(case, "body")))
+}
+
+fn name_of(provider: &Provider) -> &'static str {
+    Provider::names().find(|name| std::ptr::eq(Provider::named(name), provider)).unwrap()
 }
 
 #[test]
 fn detection_matches_the_shared_cases() {
     for case in cases("detect") {
         let url = Url::parse(text(case, "url")).unwrap();
-        let detected = Provider::detect(url.host_str().unwrap(), url.path(), "");
-        assert_eq!(detected, case["provider"], "{case}");
-        let for_tokens = Provider::detect_for_tokens(url.host_str().unwrap(), url.path());
-        assert_eq!(for_tokens, case["for_tokens"].as_str(), "{case}");
+        let for_tokens = detect_for_tokens(url.host_str().unwrap(), url.path());
+        let seen = json!([name_of(routed(case).0.provider), for_tokens]);
+        assert_eq!(seen, json!([case["provider"], case["for_tokens"]]), "{case}");
     }
-    assert_eq!(Provider::detect("localhost", "/v1/models", "AsyncOpenAI/Python 3.0"), "openai");
+}
+
+#[test]
+fn models_match_the_shared_cases() {
+    for case in cases("models") {
+        let (route, request) = routed(case);
+        assert_eq!(route.model(&request), case["model"].as_str(), "{case}");
+    }
+}
+
+#[test]
+fn profiles_under_token_limits_match_the_shared_cases() {
+    for case in cases("token_limits") {
+        let ((route, request), limits) =
+            (routed(case), from_value(case["limits"].clone()).unwrap());
+        let found = route.token_limits(&request).and_then(|wanted| wanted.find(&limits));
+        let provider = if found.is_some() { route.for_tokens } else { Some(route.provider) };
+        assert_eq!(provider.map(name_of), case["provider"].as_str(), "{case}");
+    }
+}
+
+#[test]
+fn delays_of_final_rejections_match_the_shared_cases() {
+    for case in cases("final_delays") {
+        let retry_after_ms = case["delay_ms"].as_u64();
+        let rejection = Rejection { retry_after_ms, ..Rejection::bad_request("") };
+        let response = rejection.response(Provider::named("openai"));
+        let headers = response.headers().iter().map(|(name, value)| (name.as_str(), value));
+        let delays = headers.filter(|(name, _)| name.contains("retry-after"));
+        let seen: Value = delays.map(|(name, value)| (name, value.to_str().unwrap())).collect();
+        assert_eq!(seen, case["headers"], "{case}");
+    }
 }
 
 #[test]
 fn request_estimates_match_the_shared_cases() {
     for case in cases("requests") {
         let request = request(case, &body(case, "body"));
-        let model = request.model.as_deref().or(request.stand_in_model());
-        let seen = json!([request.load(first_estimate(&request)), model]);
+        let seen = json!([request.load(first_estimate(&request)), request.model]);
         assert_eq!(seen, json!([case["load"], case["model"]]), "{case}");
-        let is_optional = request.is_model_optional || model != request.model.as_deref();
-        assert_eq!(is_optional, case["model_optional"] == true, "{case}");
     }
+}
+
+/// Checks that a release states its outcome, and whether the provider was overloaded.
+fn assert_outcome(feedback: &Feedback, case: &Value) {
+    let report = json!(feedback.report(&Limits::new()));
+    assert_eq!(report["outcome"], json!(feedback.outcome), "{case}");
+    assert_eq!(report["overloaded"] == true, case["overloaded"] == true, "{case}");
 }
 
 #[test]
@@ -186,6 +237,7 @@ fn stream_feedback_matches_the_shared_cases() {
                 json!([case["used"], case["outcome"], case["retry_after_ms"]]),
                 "{case}"
             );
+            assert_outcome(&feedback, case);
         }
     }
 }
@@ -202,6 +254,7 @@ fn response_feedback_matches_the_shared_cases() {
                 json!([case["outcome"], case["retry_after_ms"], case["observed"]]),
                 "{case}"
             );
+            assert_outcome(&feedback, case);
         }
     }
 }
@@ -282,6 +335,7 @@ fn bills_match_the_shared_cases() {
         (attempt.is_priced, attempt.billed_lane) = (is_priced, is_priced.then(|| "default".into()));
         let end = respond(&mut attempt, case, &mut estimates);
         let feedback = attempt.finish(end, &mut estimates, &Definition::default());
+        assert_outcome(&feedback, case);
         let report = feedback.report(&Limits::new());
         if is_priced {
             assert_bill(&feedback, case);
@@ -377,13 +431,16 @@ fn run_step(
     attempt.is_priced = lease == "priced";
     attempt.billed_lane = (lease != "plain").then(|| lane.to_owned());
     let end = respond(&mut attempt, step, estimates);
-    let early = attempt.early().map(|early| early.used).filter(|used| *used != Usage::UNKNOWN);
+    let early = attempt.early();
+    assert!(early.iter().all(|early| early.report(&Limits::new()).outcome.is_none()), "{step}");
+    let early = early.map(|early| early.used).filter(|used| *used != Usage::UNKNOWN);
     let feedback = attempt.finish(end, estimates, resource);
     seen["used"] = used(feedback.used);
 
     let context = format!("{}: {step}", case["name"]);
     assert_eq!(json!(early.map(used)), step["early"], "{context}");
     assert_eq!(json!(feedback.outcome), step["outcome"].as_str().unwrap_or("ok"), "{context}");
+    assert_outcome(&feedback, step);
     let counted = feedback.counted.map(|it| json!({"input": it.input, "output": it.output}));
     assert_eq!(json!(counted), step["counted"], "{context}");
     assert_eq!(json!(feedback.counted_window_ms), step["counted_window_ms"], "{context}");

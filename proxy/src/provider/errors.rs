@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::json::{contains, counts, select, strings};
 use super::time::{self, DAY_MS, SECOND_MS};
-use super::{DATA, Provider, header};
+use super::{DATA, ERROR_HEADER, Provider, header};
 
 /// The places of an error object, and of its parts.
 #[derive(Debug, Deserialize)]
@@ -16,6 +16,7 @@ pub(super) struct ErrorPaths {
     status: Vec<String>,
     names: Vec<String>,
     statuses: Vec<NamedStatus>,
+    overloaded: Vec<u16>,
     delay: String,
 }
 
@@ -72,6 +73,11 @@ pub(super) fn status_of(error: &Value) -> u16 {
     let named = || paths.statuses.iter().find(|each| contains(error, &paths.names, &each.contains));
     let stated = stated.and_then(|status| status.try_into().ok());
     stated.or_else(|| Some(named()?.status)).unwrap_or(500)
+}
+
+/// Returns true if the provider is overloaded. Another RateQueue proxy on the way is not the provider.
+pub(super) fn is_overload(status: u16, headers: &HeaderMap) -> bool {
+    DATA.errors.overloaded.contains(&status) && !headers.contains_key(ERROR_HEADER)
 }
 
 /// Returns the delay that an error's body asks for.

@@ -146,6 +146,7 @@ impl Estimates {
         let charge = Tokens { input: prompt.measured, output: self.reserved(request, resource) };
         let may_count_output = self.has_run_out && self.counts_maximum == Some(false);
         (rule.on_arrival
+            && request.output_weight == 1
             && !may_count_output
             && self.is_provider(request)
             && resource.only_mirrors_provider())

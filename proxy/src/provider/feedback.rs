@@ -21,6 +21,10 @@ pub struct Feedback {
     /// The longest window to which `counted` applies, if the resource has a longer one.
     pub counted_window_ms: Option<u64>,
     pub outcome: Outcome,
+    /// True if the provider has responded that it is overloaded.
+    pub(super) is_overloaded: bool,
+    /// True if the response has not ended, so that its outcome is unknown.
+    pub(super) is_early: bool,
     pub retry_after_ms: Option<u64>,
     /// True if a complete response to a prompt had no usage in a known format.
     pub lacks_usage: bool,
@@ -90,7 +94,9 @@ impl Feedback {
         report.estimated_part.clone_from(&self.estimated_part);
         report.spend = self.is_free.then_some(0);
         report.estimated = self.is_estimated.then_some(true);
-        report.outcome = Some(self.outcome).filter(|outcome| *outcome != Outcome::Ok);
+        // Even a plain success is reported, because only evidence raises an open quota.
+        report.outcome = (!self.is_early).then_some(self.outcome);
+        report.overloaded = self.is_overloaded;
         report.retry_after_ms = self.retry_after_ms;
         self.observations(limits)
             .fold(report, |report, (name, each)| report.observation(name, each))

@@ -14,7 +14,7 @@ use super::decode::decompress;
 use super::estimate::Estimates;
 use super::limits::Definition;
 use super::request::Request;
-use super::{Provider, header};
+use super::{Provider, header, route};
 
 const DECODED_BYTES_MAX: usize = 1 << 20;
 const PATHS: [&str; 5] =
@@ -34,7 +34,8 @@ pub fn fuzz(input: &[u8]) {
         head.split(|byte| *byte == b'\n').filter_map(parse_header).collect();
     let [provider, host, path, encoding] = ["provider", "host", "path", "content-encoding"]
         .map(|name| header(&headers, name).to_owned());
-    let provider = if provider.is_empty() { Provider::detect(&host, &path, "") } else { &provider };
+    let detected = route::detect(&host, &path, header(&headers, "user-agent"), true);
+    let provider = if provider.is_empty() { detected } else { &provider };
     let plain = decompress(body, &encoding, DECODED_BYTES_MAX);
     let (resource, now) = (resource(), Instant::now());
 

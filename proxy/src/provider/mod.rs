@@ -2,6 +2,7 @@
 //! `sdk/conformance/providers.md` defines the meaning of that data.
 //!
 //! ```text
+//!   route.rs         the profile of a request, and when its load of 1 is wrong
 //!   request.rs       the model and the prompt of a request
 //!   estimate.rs      its load, learned per resource
 //!   earmark.rs       the most that it can use
@@ -16,12 +17,12 @@
 //!   bill.rs          the same counts, as the provider bills them
 //!   counters.rs      a bill's further dimensions, such as searches, and its service tier
 //!   errors.rs        the outcome and the delay of an error
-//!   bedrock.rs       the paths and binary streams of Amazon Bedrock
+//!   bedrock.rs       the paths, output weights and binary streams of Amazon Bedrock
 //!   quota.rs         rate-limit headers, and the limits that they apply to
 //! ```
 
 pub mod attempt;
-pub mod bedrock;
+mod bedrock;
 mod bill;
 mod caps;
 #[cfg(test)]
@@ -40,6 +41,7 @@ pub mod maximum;
 mod meter;
 mod quota;
 pub mod request;
+pub mod route;
 pub mod stream_usage;
 #[cfg(test)]
 mod sweep;
@@ -55,6 +57,9 @@ use hyper::HeaderMap;
 use serde::Deserialize;
 use serde_json::Value;
 
+/// Marks a response as RateQueue's own, and has the code of its error.
+pub const ERROR_HEADER: &str = "ratequeue-error";
+
 #[expect(clippy::expect_used, reason = "the file is embedded, and the tests parse it")]
 static DATA: LazyLock<Data> = LazyLock::new(|| {
     serde_json::from_str(include_str!("../../../sdk/conformance/providers.json"))
@@ -63,14 +68,17 @@ static DATA: LazyLock<Data> = LazyLock::new(|| {
 
 #[derive(Debug, Deserialize)]
 struct Data {
-    detect: Vec<Detection>,
-    detect_for_tokens: Vec<Detection>,
+    detect: Vec<route::UrlRule>,
+    detect_by_agent: Vec<route::AgentRule>,
+    detect_for_tokens: Vec<route::UrlRule>,
+    token_limits: Vec<String>,
     estimate: EstimateRules,
     usage: usage::UsagePaths,
     billing: bill::BillingPaths,
     stream_usage: stream_usage::Rules,
     formats: BTreeMap<String, Format>,
     plain_error: Value,
+    final_retry_after_max_ms: u64,
     units: BTreeMap<String, quota::Unit>,
     headers: BTreeMap<String, Vec<quota::Headers>>,
     violations: quota::Violations,
@@ -78,20 +86,6 @@ struct Data {
     rejections: BTreeMap<String, Vec<errors::Rule>>,
     bedrock: bedrock::Rules,
     providers: BTreeMap<String, Provider>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Detection {
-    host: Option<String>,
-    path: Option<String>,
-    provider: String,
-}
-
-impl Detection {
-    fn matches(&self, host: &str, path: &str) -> bool {
-        self.host.as_deref().is_some_and(|domain| is_within(host, domain))
-            || self.path.as_deref().is_some_and(|part| path.contains(part))
-    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -112,12 +106,14 @@ struct EstimateRules {
     early_input_excess: u64,
     model_after: Vec<String>,
     not_models: Vec<String>,
+    not_prompts: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
 struct Format {
     generate: Vec<String>,
     embed: Vec<String>,
+    starts: Vec<String>,
     input: Vec<String>,
     schemas: Vec<String>,
     hidden_input: Vec<String>,
@@ -137,6 +133,8 @@ pub struct Provider {
     /// Names of lists in [`Data::rejections`].
     rejections: Vec<String>,
     identity: Option<Identity>,
+    /// Replaces [`EstimateRules::model_after`].
+    model_after: Option<Vec<String>>,
     /// The ends of the paths that do not count against their model's quotas.
     #[serde(default)]
     limited_separately: Vec<String>,
@@ -165,23 +163,6 @@ impl Provider {
         DATA.providers.get(name).unwrap_or(&EMPTY)
     }
 
-    /// Names the provider of a URL. The SDK decides where the URL does not, as for `/v1/models`.
-    pub fn detect(host: &str, path: &str, user_agent: &str) -> &'static str {
-        let by_url = DATA.detect.iter().find(|rule| rule.matches(host, path));
-        let sdk = user_agent.trim_start_matches("Async").trim_start_matches("Azure");
-        match (by_url, sdk.split('/').next()) {
-            (Some(rule), _) => &rule.provider,
-            (None, Some("OpenAI")) => "openai",
-            (None, Some("Anthropic")) => "anthropic",
-            (None, _) => "http",
-        }
-    }
-
-    /// Names the provider of a URL for a resource that has rejected the load of plain HTTP.
-    pub fn detect_for_tokens(host: &str, path: &str) -> Option<&'static str> {
-        Some(&DATA.detect_for_tokens.iter().find(|rule| rule.matches(host, path))?.provider)
-    }
-
     /// Returns true if estimates or feedback depend on the resource's limits.
     pub fn uses_limits(&self) -> bool {
         self.format.is_some() || !self.headers.is_empty()
@@ -192,7 +173,7 @@ impl Provider {
     }
 
     /// Formats one of RateQueue's own errors as the provider would.
-    pub fn error_body(&self, status: u16, code: &str, message: &str) -> String {
+    pub fn error_body(&self, status: u16, code: &str, message: &str) -> Value {
         fn fill(value: &mut Value, fields: &[(&str, Value)]) {
             if let Some((_, field)) = fields.iter().find(|(name, _)| value == name) {
                 value.clone_from(field);
@@ -204,13 +185,19 @@ impl Provider {
         let fields =
             [("$status", status.into()), ("$code", code.into()), ("$message", message.into())];
         fill(&mut body, &fields);
-        body.to_string()
+        body
     }
 }
 
 /// Returns true if a request only reads, and so needs no price.
 pub fn is_read(method: &str) -> bool {
     DATA.billing.unpriced_load.methods.iter().any(|each| each == method)
+}
+
+/// Returns the longest delay that a response may ask for if it must not be retried. Some SDKs ignore
+/// `x-should-retry`, and sleep for any `Retry-After`.
+pub fn final_retry_after_max_ms() -> u64 {
+    DATA.final_retry_after_max_ms
 }
 
 /// Returns a header's value, or an empty string if it is missing or not ASCII.

@@ -65,10 +65,11 @@ pub enum Endpoint {
 
 impl Endpoint {
     pub fn of(provider: &Provider, is_post: bool, path: &str) -> Self {
-        let is_in = |ends: &[String]| ends.iter().any(|end| path.ends_with(end.as_str()));
+        let is_in = |ends: &[String]| ends.iter().any(|end| has_end(path, end));
+        let may_have_prompt = !is_in(&DATA.estimate.not_prompts);
         match provider.format().filter(|_| is_post) {
-            Some(format) if is_in(&format.generate) => Self::Generate,
-            Some(format) if is_in(&format.embed) => Self::Embed,
+            Some(format) if may_have_prompt && is_in(&format.generate) => Self::Generate,
+            Some(format) if may_have_prompt && is_in(&format.embed) => Self::Embed,
             Some(_) if !is_in(&DATA.usage.not_after) => Self::Other,
             Some(_) | None => Self::Unmetered,
         }
@@ -77,6 +78,12 @@ impl Endpoint {
     pub fn has_prompt(self) -> bool {
         matches!(self, Self::Generate | Self::Embed)
     }
+}
+
+/// Returns true if a path ends with `end`, in which a final `/*` stands for any last segment.
+fn has_end(path: &str, end: &str) -> bool {
+    let Some(end) = end.strip_suffix("/*") else { return path.ends_with(end) };
+    path.rsplit_once('/').is_some_and(|(parent, last)| parent.ends_with(end) && !last.is_empty())
 }
 
 /// The properties of a prompt that its estimate depends on.
@@ -96,9 +103,8 @@ pub struct Prompt {
 #[derive(Debug, Clone)]
 pub struct Request {
     pub provider: &'static Provider,
+    /// The model that the request names.
     pub model: Option<String>,
-    /// True if the request is sent without a lease when its model has no resource.
-    pub is_model_optional: bool,
     pub endpoint: Endpoint,
     /// True if the load is 1, and not a number of tokens.
     pub has_unit_load: bool,
@@ -108,12 +114,14 @@ pub struct Request {
     pub body_bytes: Option<u64>,
     /// True if the body asks for a stream.
     pub(super) is_stream: bool,
-    work: Option<&'static Work>,
+    pub(super) work: Option<&'static Work>,
     /// The code points of the text to speak, if the request is for speech.
     pub(super) characters: u64,
     /// Present for [`Endpoint::Generate`] and [`Endpoint::Embed`].
     pub(super) prompt: Option<Prompt>,
     pub(super) reservation: Option<&'static Reservation>,
+    /// The tokens that the provider's quotas count for each token of output.
+    pub(super) output_weight: u64,
     /// False if the host may be a server that is only compatible with the provider.
     pub(super) is_identified: bool,
 }
@@ -129,17 +137,16 @@ impl Request {
             Some(json) => measure(provider, format, json),
             None => Prompt { measured: tokens(body.len() as u64), ..Prompt::default() },
         });
-        let model = is_post.then(|| find_model(&path, json.as_ref(), body)).flatten();
+        let model = is_post.then(|| find_model(provider, &path, json.as_ref(), body)).flatten();
         let host = url.host_str().unwrap_or_default();
         let member = |key: &str| json.as_ref().and_then(|json| json.get(key));
         let is_unbounded = endpoint == Endpoint::Generate
             && prompt.is_some_and(|prompt| prompt.is_background && prompt.maximum.is_none());
-        let work = Work::at(&path, model.map_or("", |(name, _)| name)).filter(|_| is_post);
+        let work = Work::at(&path, model.unwrap_or_default()).filter(|_| is_post);
         let speech = work.and_then(|_| member(&DATA.billing.characters)?.as_str());
         Self {
             provider,
-            model: model.map(|(name, _)| name.to_owned()),
-            is_model_optional: model.is_some_and(|(_, is_optional)| is_optional),
+            model: model.map(str::to_owned),
             endpoint,
             has_unit_load: provider.format().is_none(),
             is_limited_separately: provider
@@ -152,6 +159,7 @@ impl Request {
             characters: speech.map_or(0, |text| text.chars().count() as u64),
             prompt,
             reservation: provider.reserves.iter().find(|each| path.ends_with(&each.path)),
+            output_weight: bedrock::output_weight(host, &path, model.unwrap_or_default()),
             is_identified: provider.identity.as_ref().is_none_or(|own| is_within(host, &own.host)),
         }
     }
@@ -165,18 +173,8 @@ impl Request {
         encoding: &str,
         bytes_max: usize,
     ) -> Self {
-        let Some(plain) = decompress(body, encoding, bytes_max) else {
-            return Self::inspect(provider, true, url, body);
-        };
-        let mut request = Self::inspect(provider, true, url, &plain);
-        request.is_model_optional |= request.model.is_some()
-            && path_words(&decoded_path(url)).all(|(_, is_model)| !is_model);
-        request
-    }
-
-    /// Returns the model under which paid work takes its lease if it names none. It is optional.
-    pub fn stand_in_model(&self) -> Option<&'static str> {
-        self.work.map(|_| DATA.billing.unknown_model.as_str())
+        let plain = decompress(body, encoding, bytes_max);
+        Self::inspect(provider, true, url, plain.as_deref().unwrap_or(body))
     }
 
     /// A request to a provider without a format has none, because it is priced by its load of 1.
@@ -288,28 +286,25 @@ impl Size {
     }
 }
 
-/// Returns the model of a POST, and true if it is optional.
+/// Returns the model that a POST names.
 fn find_model<'a>(
+    provider: &Provider,
     path: &'a str,
     json: Option<&'a Value>,
     body: &'a [u8],
-) -> Option<(&'a str, bool)> {
-    if let Some((word, _)) = path_words(path).find(|(_, is_model)| *is_model) {
-        return Some((word, false));
-    }
-    match json.and_then(|json| strings(json, "model").find(|model| !model.is_empty())) {
-        Some(model) => Some((model, path_words(path).next().is_some())),
-        None => Some((form_model(body).or_else(|| bedrock::model_in(path))?, true)),
-    }
+) -> Option<&'a str> {
+    path_model(provider, path)
+        .or_else(|| strings(json?, "model").find(|model| !model.is_empty()))
+        .or_else(|| form_model(body))
+        .or_else(|| bedrock::model_in(path))
 }
 
-/// Returns the words of a path where a model may stand, each with false if it names an endpoint.
-fn path_words(path: &str) -> impl Iterator<Item = (&str, bool)> {
+fn path_model<'a>(provider: &Provider, path: &'a str) -> Option<&'a str> {
     let rules = &DATA.estimate;
-    rules.model_after.iter().filter_map(|marker| {
+    provider.model_after.as_ref().unwrap_or(&rules.model_after).iter().find_map(|marker| {
         let word = path.split_once(marker.as_str())?.1.split(['/', ':']).next()?;
         let is_endpoint = marker == "/models/" && rules.not_models.iter().any(|each| each == word);
-        (!word.is_empty()).then_some((word, !is_endpoint))
+        (!word.is_empty() && !is_endpoint).then_some(word)
     })
 }
 
