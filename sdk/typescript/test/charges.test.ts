@@ -317,23 +317,23 @@ describe("models", { concurrency: 4 }, () => {
     );
   });
 
-  test("only an optional model may lack a resource", async (t) => {
-    const { rq, warnings } = await setUp(t, "optional/known");
+  test("a model needs a resource, wherever the request names it", async (t) => {
+    const { rq } = await setUp(t, "named/known");
     const base = await serve(t, (_, response) => response.writeHead(200, JSON_TYPE).end("{}"));
-    const fetch = rq.fetch("optional/{model}");
-    for (const model of ["unknown", "no such name"]) {
-      await openai(fetch, base).audio.transcriptions.create({ file: new File(["x"], "a.wav"), model });
+    const fetch = rq.fetch("named/{model}");
+    for (const [model, status] of Object.entries({ missing: 500, "no such name": 400 })) {
+      const file = new File(["x"], "a.wav");
+      await assert.rejects(openai(fetch, base).audio.transcriptions.create({ file, model }), { status });
     }
-    assert.equal(warnings.length, 1, warnings.join("\n"));
     const status = async (path: string, model: string) =>
       (await fetch(base + path, post({ ...chat, model }))).status;
     assert.equal(await status("/models/chat/completions", "known"), 200);
-    assert.equal(await status("/models/chat/completions", "unknown"), 200);
-    assert.equal(await status("/v1/chat/completions", "unknown"), 500);
-    assert.equal((await usedWhenIdle(rq, "optional/known")).calls, 1);
+    assert.equal(await status("/models/chat/completions", "missing"), 500);
+    assert.equal(await status("/v1/chat/completions", "missing"), 500);
+    assert.equal((await usedWhenIdle(rq, "named/known")).calls, 1);
   });
 
-  test("an optional model may be outside the scope of a valid key", async (t) => {
+  test("a model outside the scope of a valid key fails", async (t) => {
     const node = await startNode("--auth=on");
     const admin = await until(() => /rq_\w+_[\w-]+(?=\s)/.exec(node.output())?.[0]);
     const created = await fetch(`${node.url}/v1/keys`, {
@@ -344,7 +344,7 @@ describe("models", { concurrency: 4 }, () => {
     const base = await serve(t, (_, response) => response.writeHead(200, JSON_TYPE).end("{}"));
     const status = async (apiKey: string, path: string) =>
       (await connect(t, node.url, { apiKey }).rq.fetch("scoped/{model}")(base + path, post(chat))).status;
-    assert.equal(await status(key, "/models/chat/completions"), 200);
+    assert.equal(await status(key, "/models/chat/completions"), 500);
     assert.equal(await status(key, "/v1/chat/completions"), 500);
     assert.equal(await status("rq_wrong", "/models/chat/completions"), 500);
   });

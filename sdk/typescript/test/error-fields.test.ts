@@ -84,7 +84,7 @@ for (const [method, map] of Object.entries({ GET: {}, POST: { input: 0, output: 
   test(`only a load that is a number is replaced: ${method}`, async (t) => {
     // The node rejects every load, because the gateway turns it into a number.
     const { rq, sent } = await setUp(t, node.url, (body) => ("limits" in body ? body : { ...body, load: 1 }));
-    await rq.resources.put("priced", { ...TOKENS, prices: PRICES });
+    await rq.resources.put("priced", { ...ONE_SLOT, prices: PRICES });
     const init = { method, body: method === "POST" ? "{}" : null };
     const response = await rq.fetch("priced")(`${NOWHERE}/v1/models/m:embedContent`, init);
     assert.equal(response.status, 400);

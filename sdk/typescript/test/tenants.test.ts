@@ -51,11 +51,11 @@ test("a 429 pauses only its tenant, however the lane is given", async (t) => {
   }
 });
 
-test("an invalid lane does not let a request with an optional model pass", async (t) => {
-  const { rq } = await withTemplate(t, "optional");
+test("an invalid lane fails a form too", async (t) => {
+  const { rq } = await withTemplate(t, "form");
   const body = new FormData();
   body.set("model", "m");
-  const limited = rq.fetch("optional/{lane}/{model}", { lane: "x".repeat(129), fetch: ok });
+  const limited = rq.fetch("form/{lane}/{model}", { lane: "x".repeat(129), fetch: ok });
   assert.equal((await limited(API, { method: "POST", body })).status, 400);
 });
 
