@@ -195,15 +195,16 @@ TRANSCRIBED = {"status": 200, "body": {"text": "Hi", "usage": {"input_tokens": 3
 
 
 @pytest.mark.parametrize("name", ["openai", "openai-async"])
-def test_a_form_is_limited_if_its_model_has_a_resource(name: str, setup: NewSetup) -> None:
+def test_a_form_is_limited_or_fails(name: str, setup: NewSetup) -> None:
     s = setup(script=[TRANSCRIBED] * 3)
 
     async def test(wrapped: Any, _: Any) -> None:
-        for model in ("m", "without-resource", "no valid name!"):
-            assert (await done(wrapped.audio.transcriptions.create(model=model, file=b"RIFF"))).text == "Hi"
-            assert "RIFF" in s.account.counts()["last"]["body"]
-        with pytest.raises(ratequeue.NotFound):
-            await done(wrapped.chat.completions.create(model="without-resource", messages=MESSAGES))
+        assert (await done(wrapped.audio.transcriptions.create(model="m", file=b"RIFF"))).text == "Hi"
+        assert "RIFF" in s.account.counts()["last"]["body"]
+        for model, cause in (("without-resource", "does not exist"), ("no valid name!", "invalid resource name")):
+            with pytest.raises(ratequeue.ConfigurationError, match=cause):
+                await done(wrapped.audio.transcriptions.create(model=model, file=b"RIFF"))
+        assert s.account.counts()["requests"] == 1
 
     SDKS[name].run(s, test)
     assert s.charged() == {"requests": 1, "input": 37, "output": 12}
@@ -212,8 +213,9 @@ def test_a_form_is_limited_if_its_model_has_a_resource(name: str, setup: NewSetu
 def test_a_form_of_requests_has_a_model(setup: NewSetup) -> None:
     s = setup(script=[TRANSCRIBED] * 2)
     with s.wrap(requests.Session(), provider="openai") as session:
-        for model in ("m", "without-resource"):
-            assert session.post(s.url + "/v1/audio/transcriptions", data={"model": model}, files={"file": b"RIFF"}).ok
+        assert session.post(s.url + "/v1/audio/transcriptions", data={"model": "m"}, files={"file": b"RIFF"}).ok
+        with pytest.raises(ratequeue.NotFound):
+            session.post(s.url + "/v1/audio/transcriptions", data={"model": "other"}, files={"file": b"RIFF"})
     assert s.charged() == {"requests": 1, "input": 37, "output": 12}
 
 

@@ -208,12 +208,13 @@ def test_a_wrapped_client_takes_one_lease_per_resource_and_its_settings_win(make
     assert (s.charged(), other.charged()) == ({name: 2 * n for name, n in ONE_CALL.items()}, ONE_CALL)
 
 
-def test_an_upload_does_not_suppress_the_warning_for_a_prompt_without_a_model(setup, caplog):
+def test_an_upload_is_free_but_a_prompt_without_a_model_is_not(setup, caplog):
     s = setup()
     with s.install(provider="openai"):
-        for path in ("/v1/files", PATH) * 2:
-            POSTS["httpx"](s.url + path, {})
-    assert [each.partition(" has no model")[0] for each in caplog.messages] == ["a request", "a prompt"]
+        POSTS["httpx"](s.url + "/v1/files", {})
+        with pytest.raises(ratequeue.NotFound, match="/unknown"):
+            POSTS["httpx"](s.url + PATH, {})
+    assert (s.charged()["requests"], caplog.messages) == (0, [])
 
 
 def test_a_pool_takes_no_second_lease(setup):

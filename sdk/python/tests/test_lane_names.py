@@ -68,7 +68,7 @@ def test_a_429_pauses_only_its_tenant(way, own, client):
             assert http.get("http://127.0.0.1:1/a").status_code == 429
 
 
-def test_an_invalid_lane_does_not_let_a_request_with_an_optional_model_pass(own, client):
+def test_an_invalid_lane_does_not_let_a_request_pass(own, client):
     http = httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200)))
     limited = ratequeue.wrap(http, "lanes/{lane}/{model}", client=client, lane=lambda _: "x" * 129)
     with limited, pytest.raises(ratequeue.ConfigurationError, match="invalid lane"):

@@ -82,7 +82,7 @@ def test_not_found_and_conflict_are_configuration_errors(client: ratequeue.Clien
 
 def test_optional_fields_are_sent_only_when_set(proxy: Gateway, make: Make) -> None:
     with ratequeue.Client(proxy.url) as client, client.acquire(make()) as lease:
-        lease.feedback(outcome="ok", observed={})
+        lease.feedback(observed={})
         lease.extend()
     assert proxy.bodies("acquire")[0].keys() == {"load", "wait_ms", "priority", "hold_ms"}
     assert proxy.bodies("extend") == proxy.bodies("release") == [{}]

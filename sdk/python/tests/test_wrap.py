@@ -399,9 +399,9 @@ def test_the_transport_honors_the_proxy_variables(mock: str, setup: NewSetup, mo
     s.client.resources.put(s.name, {"limits": {"calls": {"kind": "rate", "quota": 9, "window_ms": 60_000}}})
     monkeypatch.setenv("http_proxy", mock)
     monkeypatch.setenv("no_proxy", "127.0.0.1")
-    with httpx.Client(transport=RateQueueTransport(s.name, client=s.client)) as http:
+    with httpx.Client(transport=RateQueueTransport(s.name, 1, client=s.client)) as http:
         assert http.post(s.url.replace("127.0.0.1", "localhost") + PATH, json=CHAT).status_code == 200
-    # The default load of 1 counts requests, so the tokens in the response are not reported.
+    # A load of 1 counts requests, so the tokens in the response are not reported.
     assert (s.account.counts()["proxied"], s.charged()) == (1, {"calls": 1})
 
 

@@ -344,8 +344,9 @@ class AsyncClient:
     async def stats(self, resource: str) -> dict[str, Any]:
         """Returns the statistics of a resource: ``queue_depth``, ``held``, ``limits``, ``lanes``, ``throughput``, ...
 
-        With fast grants they include ``blocks``, ``reserved`` for each limit, and ``throughput["fast_per_s"]``. They come from
-        the node that responds, and may be stale. Raises :class:`NotFound`.
+        With fast grants they include ``blocks``, ``reserved`` for each limit, and ``throughput["fast_per_s"]``. During a
+        provider's outage, ``outage_ms`` is its length so far. They come from the node that responds, and may be stale. Raises
+        :class:`NotFound`.
         """
         return await self._read(admin.stats(resource))
 

@@ -9,7 +9,6 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple, Optional
 from urllib.parse import unquote, urlsplit
 
-from .._core.log import warn_once
 from . import bedrock
 from .compression import decompress
 from .profiles import COUNT_MAX, Profile, count, data, parse, select, tokens, utf8_length
@@ -155,7 +154,6 @@ class ProviderRequest:
         """Measures a request that :attr:`has_prompt`."""
         body = self.json
         if body is None:
-            warn_once("request body", "cannot parse a request body as JSON, so its load is estimated from its length")
             return Prompt(tokens(len(self._body)), None, cached=False, hidden_input=False)
 
         text, text_marked = _measure(select(body, *self.format["input"]), schema=False)

@@ -252,6 +252,8 @@ class Attempt:
         """Records that the lease was granted for ``load``. However the lease ends, it then reports this attempt."""
         # Plain HTTP learns nothing, and its resources must not evict those that do.
         estimates = self.estimates(core) if self.request.format else Estimates()
+        if self.estimated and self.has_prompt and self.request.json is None:
+            warn_once("request body", "cannot parse a request body as JSON, so its load is estimated from its length")
         self._reservation = load if isinstance(load, Reservation) else None
         load = without_reservation(load)
         self.lease, self.nodes, self.learned = lease._state.grant.view, core.settings.urls, estimates

@@ -91,9 +91,11 @@ def _response(error: RateQueueError, request: Any) -> Any:
         "ratequeue-error": quote(code),
         **delay_headers(getattr(error, "retry_after", None)),
     }
+    body: dict[str, Any] = {
+        "error": {"message": f"RateQueue: {error}", "type": "ratequeue_error", "param": None, "code": code}
+    }
     if error.budget is not None:
-        headers["ratequeue-budget"] = error.budget
-    body = {"error": {"message": f"RateQueue: {error}", "type": "ratequeue_error", "param": None, "code": code}}
+        headers["ratequeue-budget"] = body["budget"] = error.budget
     return httpx_like.library(request).Response(status, headers=headers, json=body, request=request)
 
 
