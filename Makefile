@@ -238,7 +238,7 @@ test-order: debug-build ## Run the Python and TypeScript tests in reverse, and s
 	  sdk/$$client/check.sh order $$order || { echo "To repeat: sdk/$$client/check.sh order $$order"; exit 1; }; \
 	done; done
 
-test-frameworks: debug-build ## Test install() with LangChain, LlamaIndex, LiteLLM and other frameworks
+test-frameworks: debug-build ## Test each provider SDK through each client, fallbacks in an outage, and frameworks such as LangChain
 	sdk/python/check.sh frameworks
 
 test-differential: debug-build ## Compare programs with and without install(), on old and new libraries

@@ -7,7 +7,7 @@
 #   check.sh timed   the tests marked timed; needs an otherwise idle machine
 #   check.sh release the long tests that CI leaves out; also needs an idle machine
 #   check.sh order reverse|SEED  the quick tests in one process, in reverse or shuffled by a number
-#   check.sh frameworks    install() with the real frameworks, which it installs into .venv-frameworks, and then routes;
+#   check.sh frameworks    the real SDKs and frameworks, which it installs into .venv-frameworks, and then routes;
 #                          also needs Node.js
 #   check.sh routes        the newest SDKs have no route with a model that providers.json lacks
 #   check.sh differential  programs with and without install(), on the oldest and newest libraries and with OpenTelemetry
@@ -71,7 +71,7 @@ framework_tests() {
   local uv=(.venv/bin/uv --quiet)
   "${uv[@]}" venv --allow-existing --python .venv/bin/python .venv-frameworks
   "${uv[@]}" pip install --python .venv-frameworks -r tests/frameworks/requirements.txt -e .
-  ../typescript/check.sh build
+  ../typescript/check.sh frameworks
   .venv-frameworks/bin/python -m pytest -p no:cacheprovider tests/frameworks "$@"
 }
 

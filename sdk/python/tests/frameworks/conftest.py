@@ -1,48 +1,10 @@
-"""Keeps the frameworks on this machine: no telemetry, no downloads and no credential look-ups."""
+"""Fails a test whose frameworks try to leave this machine."""
 
-import os
-import sys
-
+import loopback
 import pytest
-
-for name in list(os.environ):
-    if name.startswith(("AWS_", "OPENAI_", "ANTHROPIC_", "LANGSMITH_", "LANGCHAIN_")) or name.lower().endswith(
-        "_proxy"
-    ):
-        del os.environ[name]
-os.environ.update(
-    AWS_CONFIG_FILE=os.devnull,
-    AWS_EC2_METADATA_DISABLED="true",
-    AWS_SHARED_CREDENTIALS_FILE=os.devnull,
-    DO_NOT_TRACK="1",
-    HF_HUB_OFFLINE="1",
-    LANGSMITH_TRACING="false",
-    LITELLM_LOCAL_ANTHROPIC_BETA_HEADERS="True",
-    LITELLM_LOCAL_MODEL_COST_MAP="True",
-    LITELLM_MODE="PRODUCTION",
-    OPENAI_AGENTS_DISABLE_TRACING="1",
-    OTEL_SDK_DISABLED="true",
-)
-blocked = []
-
-
-def only_loopback(event, arguments):
-    if event == "socket.getaddrinfo":
-        host = arguments[0]
-    elif event == "socket.connect" and isinstance(arguments[1], tuple):
-        host = arguments[1][0]
-    else:
-        return
-    host = host.decode() if isinstance(host, bytes) else host
-    if host not in ("127.0.0.1", "::1", "localhost"):
-        blocked.append(host)
-        raise OSError(f"the tests may not connect to {host}")
-
-
-sys.addaudithook(only_loopback)
 
 
 @pytest.fixture(autouse=True)
 def stays_local():
     yield
-    assert not blocked
+    assert not loopback.blocked
