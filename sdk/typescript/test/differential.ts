@@ -122,8 +122,11 @@ export async function compare(t: TestContext, sdks: string, other?: string): Pro
           isEarlier ? comparable(each) : each,
         );
         assert.deepEqual({ results: seen, requests }, { results: wanted, requests: expected.requests });
-        // `unlimited` and `abort-before` take no lease. A dispatcher also sees two redirects, but not `invalid`.
-        assert.equal(leases, Object.keys(results).length - 2 + (isEarlier ? 2 - 1 : 0));
+        const arrived = Object.entries(requests).flatMap(([path, all]) =>
+          path.startsWith("/limited") ? all : [],
+        );
+        // `unlimited` and `abort-before` take no lease. Below `fetch`, each request to the provider takes one.
+        assert.equal(leases, isEarlier ? arrived.length : Object.keys(results).length - 2);
       });
     }
   }
