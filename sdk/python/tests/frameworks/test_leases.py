@@ -1,12 +1,15 @@
 """With only ``install``, each framework takes one lease per request, and is charged the usage.
+RateQueue's errors reach the program, at least as the cause of the framework's own.
 
 Each function takes the provider's URL, and returns its ways of sending one request.
 """
 
 import asyncio
 import inspect
+import time
 
 import pytest
+from budgets import CAP
 from waiting import eventually
 
 import ratequeue
@@ -74,7 +77,8 @@ def llama_index(url):
 def llama_index_embeddings(url):
     from llama_index.embeddings.openai import OpenAIEmbedding
 
-    model = OpenAIEmbedding(model=EMBEDDING, api_base=f"{url}/v1", api_key="mock")
+    # By default, this class retries any rate limit error for a minute, also RateQueue's timeouts.
+    model = OpenAIEmbedding(model=EMBEDDING, api_base=f"{url}/v1", api_key="mock", max_retries=1)
     return ways(lambda: model.get_text_embedding(PROMPT), lambda: model.aget_text_embedding(PROMPT))
 
 
@@ -188,3 +192,28 @@ def test_leases_equal_requests(make, mode, setup):
     eventually("the leases are released", lambda: s.stats()["held"] == 0)
     assert s.account.counts()["requests"] == 2
     assert s.charged() == {"requests": 2, "input": 20, "output": 0 if "embeddings" in make.__name__ else 40}
+
+
+def causes(error):
+    while error:
+        yield error
+        error = error.__cause__ or error.__context__
+
+
+@pytest.mark.parametrize("obstacle", ["timeout", "budget"])
+@pytest.mark.parametrize(("make", "mode"), [case for case in CASES if "stream" not in case.values[1]])
+def test_a_rejection_ends_the_call_with_its_cause(make, mode, obstacle, priced):
+    s = priced(quota=1)
+    if obstacle == "budget":
+        s.client.resources.set_usage(s.budget, {"cap": CAP})
+    else:
+        s.client.resources.set_usage(s.name, {"requests": 1})
+    call = make(s.url)[mode]
+
+    began = time.monotonic()
+    with ratequeue.install({s.url: s.name}, client=s.client, timeout=0.2), pytest.raises(Exception) as caught:  # noqa: PT011
+        asyncio.run(finish(call, False)) if mode == "async" else call()
+    assert time.monotonic() - began < 15
+    own = next(each for each in causes(caught.value) if isinstance(each, ratequeue.RateQueueError))
+    assert (own.code, own.budget) == (("limit-exceeded", s.budget) if obstacle == "budget" else ("wait-timeout", None))
+    assert s.account.counts()["requests"] == 0
