@@ -133,11 +133,20 @@ FROM_REJECTIONS = [
     *wrong_numbers("minute", MINUTE, PENALIZED),
     row("gemini-2x", GEMINI, replace(CHAT, sdk="gemini"), UNINFORMED, 2),
 ]
+DOWN = {"reject_fraction": 1, "strays_s": OUTAGE_S}
+CLAUDE_DOWN = with_mock(RECIPE, **DOWN, stray_status=529, output=None)
+GATEWAY_DOWN = with_mock(WINDOW, **DOWN, stray_status=503)
+PATIENT = {"timeout": 600}
 FAULTS = [
     row("random-429s", with_mock(WINDOW, reject_fraction=0.02), CHAT, DISTURBED),
     row("random-429s-2x", with_mock(WINDOW, reject_fraction=0.02), CHAT, DISTURBED, 2),
     row("outage", with_mock(WINDOW, outage_s=OUTAGE_S), CHAT, RECOVERED),
     row("outage-2x", with_mock(WINDOW, outage_s=OUTAGE_S), CHAT, RECOVERED, 2),
+    # Without a timeout, a job gets the provider's error. With one, it waits while 529s pause the resource.
+    row("outage-529s", CLAUDE_DOWN, Workload("anthropic"), RECOVERED),
+    row("outage-529s-timeout", CLAUDE_DOWN, Workload("anthropic", options=PATIENT), RECOVERED),
+    row("outage-503s", GATEWAY_DOWN, CHAT, RECOVERED),
+    row("outage-503s-timeout", GATEWAY_DOWN, replace(CHAT, options=PATIENT), RECOVERED),
 ]
 PYTHON = {each.name: each for each in BELOW_THE_QUOTA + SATURATED + FROM_HEADERS + FROM_REJECTIONS + FAULTS}
 OTHER_CLIENTS = [
