@@ -10,6 +10,7 @@ use crate::caps::{HOLD_MS_DEFAULT, HOLD_MS_MAX};
 use crate::lease::{Load, metadata};
 use crate::money;
 use crate::number::{bounded, optional};
+use crate::object::is_default;
 
 fn default_load() -> Load {
     Load::One(1)
@@ -97,6 +98,10 @@ macro_rules! with_acquire_fields {
             /// lease skips those, and has a spend of 0.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub paid: Option<Vec<String>>,
+            /// True if the request should reach the provider during an outage, instead of waiting for
+            /// its end. It then ignores the pace, and the pause that overloads have caused.
+            #[serde(default, skip_serializing_if = "is_default")]
+            pub try_in_outage: bool,
         }
     };
 }
@@ -146,6 +151,7 @@ impl Default for AcquireRequest {
             earmark: None,
             priced_by: None,
             paid: None,
+            try_in_outage: false,
         }
     }
 }
@@ -165,6 +171,7 @@ impl PoolRequest {
             earmark,
             priced_by,
             paid,
+            try_in_outage,
         } = request;
         Self {
             any_of,
@@ -178,6 +185,7 @@ impl PoolRequest {
             earmark,
             priced_by,
             paid,
+            try_in_outage,
         }
     }
 
@@ -196,6 +204,7 @@ impl PoolRequest {
             earmark,
             priced_by,
             paid,
+            try_in_outage,
         } = self;
         (
             any_of,
@@ -210,6 +219,7 @@ impl PoolRequest {
                 earmark,
                 priced_by,
                 paid,
+                try_in_outage,
             },
         )
     }
@@ -230,6 +240,7 @@ impl AcquireItem {
             earmark,
             priced_by,
             paid,
+            try_in_outage,
         } = request;
         let (resource, any_of) = match resources {
             [resource] => (Some(resource.clone()), None),
@@ -249,6 +260,7 @@ impl AcquireItem {
             earmark,
             priced_by,
             paid,
+            try_in_outage,
         }
     }
 
@@ -256,7 +268,17 @@ impl AcquireItem {
     #[must_use]
     pub fn into_request(self) -> AcquireRequest {
         let Self {
-            load, wait_ms, priority, ttl_ms, metadata, lane, earmark, priced_by, paid, ..
+            load,
+            wait_ms,
+            priority,
+            ttl_ms,
+            metadata,
+            lane,
+            earmark,
+            priced_by,
+            paid,
+            try_in_outage,
+            ..
         } = self;
         AcquireRequest {
             hold_ms: 0,
@@ -269,6 +291,7 @@ impl AcquireItem {
             earmark,
             priced_by,
             paid,
+            try_in_outage,
         }
     }
 }

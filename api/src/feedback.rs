@@ -150,9 +150,14 @@ macro_rules! with_feedback {
             /// unused part. A dimension that is missing from a map keeps its charge.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub used: Option<Load>,
-            /// The result of the provider request. Defaults to `ok`.
+            /// The result of the provider request. Defaults to `ok`, but a release without an outcome,
+            /// usage or `observed` does not raise an open quota.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub outcome: Option<RequestOutcome>,
+            /// With `throttled` or `failed`: true if the provider responded with 503 or 529. A run of
+            /// these is an outage.
+            #[serde(default, skip_serializing_if = "object::is_default")]
+            pub overloaded: bool,
             /// With `throttled`: the delay that the provider asked for, in milliseconds.
             #[serde(
                 default,
@@ -218,6 +223,7 @@ impl ReleaseItem {
             paid,
             used,
             outcome,
+            overloaded,
             retry_after_ms,
             observed,
         } = request;
@@ -235,6 +241,7 @@ impl ReleaseItem {
             paid,
             used,
             outcome,
+            overloaded,
             retry_after_ms,
             observed,
         }
@@ -257,6 +264,7 @@ impl ReleaseItem {
             paid,
             used,
             outcome,
+            overloaded,
             retry_after_ms,
             observed,
         } = self;
@@ -275,6 +283,7 @@ impl ReleaseItem {
                 paid,
                 used,
                 outcome,
+                overloaded,
                 retry_after_ms,
                 observed,
             },
@@ -286,10 +295,17 @@ impl ExtendRequest {
     /// Splits the request into `ttl_ms` and the fields that it shares with a release.
     #[must_use]
     pub fn into_parts(self) -> (Option<u64>, ReleaseRequest) {
-        let Self { ttl_ms, used, outcome, retry_after_ms, observed } = self;
+        let Self { ttl_ms, used, outcome, overloaded, retry_after_ms, observed } = self;
         (
             ttl_ms,
-            ReleaseRequest { used, outcome, retry_after_ms, observed, ..ReleaseRequest::default() },
+            ReleaseRequest {
+                used,
+                outcome,
+                overloaded,
+                retry_after_ms,
+                observed,
+                ..ReleaseRequest::default()
+            },
         )
     }
 }

@@ -44,6 +44,9 @@ pub struct ResourceStats {
     /// The active pause, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<Pause>,
+    /// Present during the provider's outage: the milliseconds since its first 503 or 529.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage_ms: Option<u64>,
     /// Waiters that are skipped while their clients are disconnected. They count against
     /// `max_waiting` but are not included in `queue_depth`.
     #[serde(default)]
@@ -127,8 +130,7 @@ pub struct LimitStats {
     #[serde(default, skip_serializing_if = "is_default")]
     pub debited: u64,
     /// Present if `provider_limit` differs from the quota by more than 10 %. It includes the
-    /// command that corrects the quota. Also present if the limit is too small for fast grants,
-    /// or if its pace keeps rising without any feedback.
+    /// command that corrects the quota. Also present if the limit is too small for fast grants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }

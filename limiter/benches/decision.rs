@@ -173,6 +173,7 @@ impl Group {
                 lane: group.next_of(&group.lanes),
                 alternatives: Vec::new(),
                 terms: None,
+                try_in_outage: false,
             }
         };
         (0..count).map(|_| some(self)).collect()

@@ -88,6 +88,7 @@ impl Group {
             lane: Some(lane),
             alternatives: Vec::new(),
             terms: None,
+            try_in_outage: false,
         }))
     }
 

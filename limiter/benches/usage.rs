@@ -56,6 +56,7 @@ fn acquire(day: i64, model: &str, tenant: usize) -> Command {
         lane: lane(tenant),
         alternatives: Vec::new(),
         terms: None,
+        try_in_outage: false,
     })
 }
 

@@ -113,6 +113,8 @@ pub const EPOCH_NUMBERS: u64 = 1 << 42;
 pub const PAUSE_REASON_BYTES_MAX: usize = 256;
 /// The suggested retry delay during a pause without an end, in milliseconds.
 pub const RETRY_AFTER_PAUSED_MS: u64 = 60_000;
+/// The most lanes with ceilings among which a waiter is sought that may bypass an outage.
+pub const BYPASS_LANES_MAX: usize = 32;
 /// The first pause after a `throttled` report without `retry_after_ms`, in milliseconds.
 pub const BACKOFF_FIRST_MS: u64 = 1_000;
 /// Such a pause doubles if the previous one ended at most this many milliseconds ago.

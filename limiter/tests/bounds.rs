@@ -67,6 +67,7 @@ impl Group {
             lane: None,
             alternatives: Vec::new(),
             terms: None,
+            try_in_outage: false,
         })
     }
 

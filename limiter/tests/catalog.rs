@@ -218,6 +218,7 @@ impl World {
             lane: None,
             alternatives: Vec::new(),
             terms: None,
+            try_in_outage: false,
         };
 
         let Ok(Reply::Acquired(view)) = self.group_mut(placement).apply(Command::Acquire(acquire))

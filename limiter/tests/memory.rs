@@ -73,6 +73,7 @@ fn acquire(resource: &str, nth: u64) -> Command {
         lane: None,
         alternatives: Vec::new(),
         terms: None,
+        try_in_outage: false,
     })
 }
 

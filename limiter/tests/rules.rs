@@ -4,6 +4,7 @@
 //! - `catalog`: resource names stay unique under concurrent creations and deletions.
 //! - `golden`: runs the scripts in `tests/golden/`, and compares their output.
 //! - `language`: the parser and the output formatter for those scripts. It has no tests.
+//! - `outages`: random commands while a provider is down.
 //! - `sharing`: lanes, templates, regional copies of budgets, and usage history.
 //! - `stored`: the serialized form of commands and records stays the same.
 //! - `twins`: a helper that applies each log entry to three copies of the state, to check that a
@@ -15,6 +16,7 @@ mod bounds;
 mod catalog;
 mod golden;
 mod language;
+mod outages;
 mod sharing;
 mod stored;
 mod twins;

@@ -77,6 +77,7 @@ fn acquire(key: &str, load: Load) -> Command {
         lane: None,
         alternatives: Vec::new(),
         terms: None,
+        try_in_outage: false,
     })
 }
 

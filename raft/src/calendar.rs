@@ -175,6 +175,7 @@ mod tests {
                 lane: None,
                 alternatives: Vec::new(),
                 terms: None,
+                try_in_outage: false,
             }))
         }
     }

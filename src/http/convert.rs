@@ -73,7 +73,8 @@ pub fn report(report: ReleaseRequest) -> Result<(Option<Load>, Feedback), Failur
         quotas.extend((quota != ProviderQuota::default()).then(|| (name.clone(), quota)));
         observed.insert(name, observation.remaining);
     }
-    let feedback = Feedback { outcome, retry_after_ms: report.retry_after_ms, observed, quotas };
+    let (retry_after_ms, overloaded) = (report.retry_after_ms, report.overloaded);
+    let feedback = Feedback { outcome, retry_after_ms, observed, quotas, overloaded };
     Ok((report.used.map(load).transpose()?, feedback))
 }
 

@@ -80,7 +80,9 @@ impl DisconnectGuard {
     /// Builds the command for an acquire by this request, with the views that its budgets need.
     pub fn command(&self, member: &Member, acquire: &Acquire) -> Command {
         let mut acquire = acquire.clone();
-        acquire.terms.take_if(|_| self.group.level() < LEVEL_EDITS);
+        if self.group.level() < LEVEL_EDITS {
+            (acquire.terms, acquire.try_in_outage) = (None, false);
+        }
         let views = member.views_for(&self.group, &acquire);
         Command::Call(Call { acquire, call: self.call, views })
     }

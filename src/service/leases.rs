@@ -249,7 +249,9 @@ impl Service {
         let router = Router::new(&self.node, context, RequestKind::LeaseUpdate)?;
         let extend_once = async |group: &Group| {
             authorize(group, extend.lease, &context.caller, Action::Resources).await?;
-            let submission = Submission::new(group, Command::Extend(extend.clone()));
+            let mut accepted = extend.clone();
+            accepted.feedback.overloaded &= group.level() >= LEVEL_EDITS;
+            let submission = Submission::new(group, Command::Extend(accepted));
             let (reply, mut warnings, index) =
                 update(submission, extend.lease, ("used", extend.used.as_ref()), &self.unnamed)
                     .await?;

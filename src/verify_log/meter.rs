@@ -148,22 +148,33 @@ impl Meter {
 
     /// Checks that a grant or a block of `units` fits beside the `reserved` units of other blocks.
     pub fn check(&mut self, units: u64, reserved: u64, level: u32, at: LogTime) -> Check {
-        self.pass(at);
+        if let breach @ Check::Breach(_) = self.check_quota(units, reserved, at) {
+            return breach;
+        }
         let quota = self.limit.rule.quota();
         let pace = self.pace.unwrap_or(quota);
         let may_refill = self.is_reported && quota >= caps::OPEN_QUOTA && level >= LEVEL_NOISE;
         let bound = if may_refill { 2 * pace } else { pace };
-        let [admitted, accepted] =
-            [self.admitted, self.accepted].map(|sum| sum.saturating_add(reserved));
-        let detail = if units == 0 {
+        let accepted = self.accepted.saturating_add(reserved);
+        if units == 0 || accepted.saturating_add(units.min(pace)) <= bound {
             return Check::Ok;
-        } else if admitted.saturating_add(units.min(quota)) > quota {
-            format!("{units} units were admitted after {admitted} in a window of {quota}")
-        } else if accepted.saturating_add(units.min(pace)) > bound {
-            format!("{units} units were admitted after {accepted} at a pace of at most {pace}")
-        } else {
+        }
+        self.breach(format!(
+            "{units} units were admitted after {accepted} at a pace of at most {pace}"
+        ))
+    }
+
+    /// The same, without the pace.
+    pub fn check_quota(&mut self, units: u64, reserved: u64, at: LogTime) -> Check {
+        self.pass(at);
+        let (quota, admitted) = (self.limit.rule.quota(), self.admitted.saturating_add(reserved));
+        if units == 0 || admitted.saturating_add(units.min(quota)) <= quota {
             return Check::Ok;
-        };
+        }
+        self.breach(format!("{units} units were admitted after {admitted} in a window of {quota}"))
+    }
+
+    fn breach(&mut self, detail: String) -> Check {
         self.most.breaches += 1;
         Check::Breach(detail)
     }

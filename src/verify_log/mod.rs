@@ -6,7 +6,8 @@
 //! last change that it took from a template, and the ceilings and reserves of lanes from the last change
 //! of their resource. Setting the usage restarts the count of that limit and of the lanes. The pace of a
 //! window longer than a minute is not recounted. Each group is verified alone, so a view of a global
-//! budget or a region's report counts as setting the usage.
+//! budget or a region's report counts as setting the usage. A grant that has bypassed an outage is exempt
+//! from the pace and from a throttled pause, because decisions do not show the cause of either.
 //!
 //! `accounts/` verifies budgets, prices, daily usage and early rejections.
 
@@ -26,8 +27,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ratequeue_limiter::{
-    Cost, LEVEL_EDITS, LEVEL_FEEDBACK, LEVEL_PACE, LeaseId, LeaseView, Load, LogTime, Phase,
-    ResourceName, ResourceSpec, State, caps as core_caps,
+    Cost, LEVEL_EDITS, LEVEL_FEEDBACK, LEVEL_PACE, LeaseId, LeaseView, Load, LogTime, PauseCause,
+    Phase, ResourceName, ResourceSpec, State, caps as core_caps,
 };
 use ratequeue_raft::Replayed;
 use serde::Serialize;
@@ -80,6 +81,8 @@ struct Ledger {
     held_most: u64,
     /// No grant is allowed before this time.
     paused_until: LogTime,
+    /// True if the last `paused` event was manual.
+    is_paused_manually: bool,
     /// For an instance: the log index of the template version that is being counted, or 0 if
     /// that is unknown.
     template_index: Option<u64>,
@@ -204,7 +207,7 @@ impl Verifier {
             let is_checked = self.follow_templates(decision, state) && is_checked;
             self.enter_periods(&decision.resource, state, false);
             let is_checked = is_checked && self.generation == state.last_generation();
-            self.recount_parts(decision, is_checked);
+            self.recount_parts(decision, state, is_checked);
             if let DecisionKind::Budget(effect) = &decision.kind {
                 self.take_budget(decision, effect, state, is_checked);
             }
@@ -258,10 +261,11 @@ impl Verifier {
     }
 
     /// Recounts the metered limits and the lanes, while the leases are those before the decision.
-    fn recount_parts(&mut self, decision: &Decision, is_checked: bool) {
+    fn recount_parts(&mut self, decision: &Decision, state: &State, is_checked: bool) {
+        let rules = (self.level, is_bypass(decision, state));
         let broken = self.resources.get_mut(&decision.resource).map(|ledger| {
             let mut broken =
-                ledger.meters.take(decision, &ledger.held, &ledger.blocks, is_checked, self.level);
+                ledger.meters.take(decision, &ledger.held, &ledger.blocks, is_checked, rules);
             broken.extend(ledger.lanes.take(decision, &ledger.spec, &ledger.held, is_checked));
             broken
         });
@@ -305,7 +309,7 @@ impl Verifier {
             }
             DecisionKind::Granted { id, fencing_token, load, .. } => {
                 self.take_tokens(decision, *fencing_token, 1);
-                self.check_not_paused(decision);
+                self.check_grant_not_paused(decision, state);
                 let Some(load) = load else { return };
                 if is_checked {
                     self.check_counted(decision, load);
@@ -337,13 +341,18 @@ impl Verifier {
                 self.record_breaches(decision, broken);
             }
             DecisionKind::Recharged { id, .. } => {
-                self.check_not_paused(decision);
+                self.check_grant_not_paused(decision, state);
                 let ledger = self.resources.get_mut(name);
                 let broken =
                     ledger.map(|ledger| ledger.recharge(*id, decision.index, at, is_checked));
                 self.record_breaches(decision, broken);
             }
-            DecisionKind::Paused { remaining_ms, .. } => self.pause(name, *remaining_ms, at),
+            DecisionKind::Paused { remaining_ms, cause } => {
+                self.pause(name, *remaining_ms, at);
+                if let Some(ledger) = self.resources.get_mut(name) {
+                    ledger.is_paused_manually = *cause == PauseCause::Manual.as_str();
+                }
+            }
             DecisionKind::Resumed => self.pause(name, Some(0), at),
             DecisionKind::UsageSet { limit, used } => {
                 if let Some(ledger) = self.resources.get_mut(name) {
@@ -387,6 +396,19 @@ impl Verifier {
         let ledger = self.resources.get(&decision.resource);
         if ledger.is_some_and(|ledger| decision.time_us < ledger.paused_until.0) {
             self.breach(decision, None, "granted during a pause".to_owned());
+        }
+    }
+
+    /// The same for a lease, which only a manual pause holds back if it has bypassed an outage.
+    fn check_grant_not_paused(&mut self, decision: &Decision, state: &State) {
+        // A manual pause can end before the throttled one, without an event.
+        let is_paused_manually = || {
+            let pause = state.resource(&decision.resource).and_then(|view| view.paused);
+            self.resources.get(&decision.resource).is_some_and(|it| it.is_paused_manually)
+                && pause.is_some_and(|it| it.cause == PauseCause::Manual)
+        };
+        if !is_bypass(decision, state) || is_paused_manually() {
+            self.check_not_paused(decision);
         }
     }
 
@@ -452,6 +474,12 @@ impl Verifier {
     }
 }
 
+/// Returns true for the grant or the recharge of a lease that has bypassed an outage.
+fn is_bypass(decision: &Decision, state: &State) -> bool {
+    matches!(decision.kind, DecisionKind::Granted { id, .. } | DecisionKind::Recharged { id, .. }
+        if state.has_bypassed(id))
+}
+
 impl Ledger {
     fn new(spec: Arc<ResourceSpec>) -> Self {
         let limits = spec.limits.iter();
@@ -466,6 +494,7 @@ impl Ledger {
             grants: 0,
             held_most: 0,
             paused_until: LogTime(0),
+            is_paused_manually: false,
             template_index: None,
             inheriting: None,
         }

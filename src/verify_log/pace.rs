@@ -62,7 +62,7 @@ impl Meters {
         leases: &HashMap<LeaseId, Held>,
         blocks: &Blocks,
         is_checked: bool,
-        level: u32,
+        (level, is_bypass): (u32, bool),
     ) -> Vec<(String, String)> {
         let (index, at) = (decision.index, LogTime(decision.time_us));
         let held = |id: &LeaseId| leases.get(id);
@@ -72,9 +72,13 @@ impl Meters {
                 meter.forget_pace_if_idle(at);
             }
             let reserved = blocks.reserved(meter.limit());
+            let check_units = |meter: &mut Meter, units| match is_bypass {
+                true => meter.check_quota(units, reserved, at),
+                false => meter.check(units, reserved, level, at),
+            };
             let mut check = |meter: &mut Meter, units: &dyn Fn(&Cost) -> u64| {
                 let units = if is_checked { units(&meter.limit().cost) } else { 0 };
-                if let Check::Breach(detail) = meter.check(units, reserved, level, at) {
+                if let Check::Breach(detail) = check_units(meter, units) {
                     broken.push((name.clone(), detail));
                 }
             };
@@ -87,11 +91,18 @@ impl Meters {
                     if *path != GrantPath::Adopted {
                         meter.charge(*id, load, index, at);
                     }
+                    // The limiter takes it out of the pace at an overload, also one that has failed.
+                    if is_bypass {
+                        meter.reject(*id, at);
+                    }
                 }
                 DecisionKind::Recharged { id, .. } => {
                     let Some(held) = held(id) else { continue };
                     check(meter, &|cost| held.load.cost(cost));
                     meter.charge(*id, &held.load, index, at);
+                    if is_bypass {
+                        meter.reject(*id, at);
+                    }
                 }
                 DecisionKind::Block(BlockDecision::BlockOpened { units, .. }) => {
                     check(meter, &|cost| amount(units, cost));

@@ -112,6 +112,7 @@ impl Group {
             lane: None,
             alternatives: Vec::new(),
             terms: None,
+            try_in_outage: false,
         })
     }
 
@@ -184,6 +185,7 @@ fn random_report(random: &mut StdRng, lease: LeaseId) -> Command {
         quotas: [].into(),
         outcome: random.random_bool(0.2).then_some(WorkOutcome::Throttled),
         retry_after_ms: None,
+        overloaded: false,
         observed: [(limit, random.random_range(0..60))].into(),
     };
     let used = Some(Load::Scalar(random.random_range(0..12)));

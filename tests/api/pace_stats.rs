@@ -144,21 +144,44 @@ async fn a_paced_event_reports_each_change() {
 }
 
 #[tokio::test]
-async fn a_pace_that_rises_without_feedback_has_a_warning() {
+async fn an_open_quota_rises_only_on_evidence() {
     let node = InProcessNode::start().await;
     let client = &node.client;
     let open = |cost| json!({"kind": "rate", "algorithm": "token_bucket", "quota": OPEN_QUOTA, "window_ms": 60_000, "cost": cost});
     let limits = json!({"rpm": open("one"), "tpm": open("load")});
-    client.define("r", json!({"limits": limits, "feedback": {"adaptive": true}})).await;
-    let warning = async || client.stats("r").await["limits"]["rpm"]["warning"].take();
-    assert!(warning().await.is_null());
-
-    // With open quotas, leases that report no feedback only raise the pace.
-    for _ in 0..3 {
-        client.release(&client.granted("r", json!({"wait_ms": 10_000})).await.id()).await.is(200);
+    for (name, report, pace) in [
+        ("silent", json!({}), 60),
+        ("outcome", json!({"outcome": "ok"}), 120),
+        ("usage", json!({"used": 1}), 120),
+    ] {
+        client.define(name, json!({"limits": limits, "feedback": {"adaptive": true}})).await;
+        client.release_with(&client.granted(name, json!({})).await, report).await.is(200);
+        assert_eq!(client.stats(name).await["limits"]["rpm"]["pace"], pace, "{name}");
     }
-    assert!(warning().await.as_str().unwrap().contains("keeps rising"));
-    // The provider's first report ends the warning.
-    observe(client, "r", 1, 29_999, 30_000).await;
-    assert!(warning().await.is_null());
+}
+
+#[tokio::test]
+async fn the_statistics_show_an_outage_until_the_first_success() {
+    let node = InProcessNode::start().await;
+    let client = &node.client;
+    put_resource(client, "r", 90_000, true).await;
+    let chat = json!({"try_in_outage": true, "wait_ms": 10_000});
+    let overload = json!({"outcome": "throttled", "overloaded": true, "retry_after_ms": 50_000});
+    for _ in 0..8 {
+        assert!(client.stats("r").await["outage_ms"].is_null());
+        client
+            .release_with(&client.granted("r", chat.clone()).await, overload.clone())
+            .await
+            .is(200);
+    }
+    let stats = client.stats("r").await;
+    assert!(stats["outage_ms"].is_u64() && stats["paused"].is_object(), "{stats}");
+    client.post("/v1/resources/r/acquire", json!({})).await.is(429);
+
+    let lease = client.granted("r", chat).await;
+    client.release_with(&lease, json!({"overloaded": true})).await.is(400);
+    client.release_with(&lease, json!({"outcome": "ok"})).await.is(200);
+    let stats = client.stats("r").await;
+    assert!(stats["outage_ms"].is_null() && stats["paused"].is_null(), "{stats}");
+    client.granted("r", json!({})).await;
 }

@@ -67,7 +67,7 @@ async fn the_fields_of_level_10_are_accepted_at_level_9() {
     // At level 10, each of these fields would reject a request or spare its budget.
     let request = json!({
         "lane": "acme", "load": {"output": 50},
-        "earmark": {"output": 9_000}, "priced_by": [], "paid": ["tenant:acme"],
+        "earmark": {"output": 9_000}, "priced_by": [], "paid": ["tenant:acme"], "try_in_outage": true,
     });
     let billed = json!({"input": 20, "output": 5});
     for (report, spend) in [
@@ -88,6 +88,14 @@ async fn the_fields_of_level_10_are_accepted_at_level_9() {
     assert_eq!(client.cap_used("tenant:acme").await, 9_380);
     // Level 9 cannot split a bill, so one with a guess is an estimate as a whole.
     assert_eq!(row(client, "acme").await, json!([8, 9_380, 9_380, null]));
+
+    let overload = json!({"outcome": "failed", "overloaded": true});
+    for _ in 0..8 {
+        let lease = client.granted("model", json!({"lane": "other", "load": {}})).await;
+        client.post(&format!("/v1/leases/{}/extend", lease.id()), overload.clone()).await.is(200);
+        client.release_with(&lease, overload.clone()).await.is(200);
+    }
+    assert!(client.stats("model").await["outage_ms"].is_null());
     assert_log_verifies(cluster).await;
 }
 

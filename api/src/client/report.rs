@@ -49,6 +49,8 @@ pub struct Report {
     pub(super) extended: bool,
     /// The result of the work.
     pub outcome: Option<Outcome>,
+    /// With a throttled or failed outcome: true if the provider responded with 503 or 529.
+    pub overloaded: bool,
     /// The delay that a throttling provider asked for, in milliseconds.
     pub retry_after_ms: Option<u64>,
     /// The provider's remaining quota, by the name of a rate limit of the resource.
@@ -80,6 +82,7 @@ impl Serialize for Report {
             estimated_spend: self.estimated_spend,
             paid: self.paid.clone(),
             outcome: self.outcome,
+            overloaded: self.overloaded,
             retry_after_ms: self.retry_after_ms,
             observed: self.observed.iter().map(observe).collect(),
             unused: self.unused.then_some(true),
@@ -181,6 +184,12 @@ impl Report {
         Self { outcome: Some(Outcome::Throttled), retry_after_ms, ..self }
     }
 
+    /// Marks a throttled or failed outcome as a 503 or 529. A run of these is an outage.
+    #[must_use]
+    pub fn overloaded(self) -> Self {
+        Self { overloaded: true, ..self }
+    }
+
     /// Reports the quota that the provider has left for one limit.
     #[must_use]
     pub fn observed(self, limit: impl Into<String>, remaining: u64) -> Self {
@@ -276,7 +285,12 @@ impl Client {
             };
             let unobserved =
                 Report { observed: BTreeMap::new(), details: BTreeMap::new(), ..report.clone() };
-            let usage = Report { outcome: None, retry_after_ms: None, ..unobserved.clone() };
+            let usage = Report {
+                outcome: None,
+                overloaded: false,
+                retry_after_ms: None,
+                ..unobserved.clone()
+            };
             let field = problem.field.as_deref();
             if let Some(field) = field.filter(|field| report.drop_from_bill(field)) {
                 let part = if field == "billed" { "billed usage" } else { field };

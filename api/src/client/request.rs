@@ -95,6 +95,13 @@ impl LeaseRequest<'_> {
         self
     }
 
+    /// Lets the request reach the provider during the provider's outage, instead of waiting for its end.
+    /// The configured limits still apply.
+    pub fn try_in_outage(mut self) -> Self {
+        self.options.try_in_outage = true;
+        self
+    }
+
     /// Replaces the whole request body, including the settings made so far.
     pub fn options(mut self, options: AcquireRequest) -> Self {
         self.options = options;

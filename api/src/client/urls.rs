@@ -41,6 +41,10 @@ enum UrlError {
     Credentials,
     #[error("{0:?} is not a URL: {EXAMPLE}")]
     NoUrl(String),
+    #[error(
+        "RATEQUEUE_URL=off works only in the Python and TypeScript clients, and this program needs a node: {EXAMPLE}"
+    )]
+    Off,
     #[error("{0:?} has an unsupported scheme: {EXAMPLE}")]
     Scheme(String),
     #[error("{0:?} includes the API path, which the client adds: use {1}")]
@@ -50,6 +54,9 @@ enum UrlError {
 }
 
 fn check(given: &str, scheme: &str) -> Result<String, UrlError> {
+    if given.eq_ignore_ascii_case("off") {
+        return Err(UrlError::Off);
+    }
     let named = given.to_owned();
     // The URL parser would read a port or a path alone as a host, and `http:/a` as the host `http`.
     let host = given.split([':', '/']).next().unwrap_or_default();
@@ -131,6 +138,7 @@ mod tests {
         for (url, words) in [
             ("", &["not a URL", "http://127.0.0.1:7600"][..]),
             (",", &["not a URL"]),
+            (" off ", &["RATEQUEUE_URL=off", "needs a node"]),
             ("7600", &["not a URL", "http://127.0.0.1:7600"]),
             (":7600", &["not a URL"]),
             ("http:/a:1", &["not a URL"]),

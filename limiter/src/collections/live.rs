@@ -62,7 +62,12 @@ impl Leases {
 }
 
 pub(crate) static NONE: Leases = Leases {
-    queue: Queue { priorities: BTreeMap::new(), dimensions: BTreeMap::new(), duplicates: None },
+    queue: Queue {
+        priorities: BTreeMap::new(),
+        dimensions: BTreeMap::new(),
+        duplicates: None,
+        triers: None,
+    },
     deferred: BTreeSet::new(),
     held: BTreeSet::new(),
     timers: BTreeSet::new(),

@@ -12,3 +12,4 @@ pub(crate) mod queue;
 pub(crate) mod reserves;
 pub(crate) mod shared;
 pub(crate) mod sums;
+pub(crate) mod triers;

@@ -1,5 +1,7 @@
 //! The acquire command, which is granted, queued or refused.
 
+use smallvec::SmallVec;
+
 use crate::caps;
 use crate::lease::access::Legacy;
 use crate::lease::budgets::Quote;
@@ -13,7 +15,7 @@ use crate::model::payer::Payer;
 use crate::state::admission::Request;
 use crate::state::admission::terms::Terms;
 use crate::state::lanes::Lane;
-use crate::state::lease::LeaseStage;
+use crate::state::lease::{LeaseStage, OutageRole};
 use crate::state::resource::ResourceRef;
 use crate::state::store::indexes::Retained;
 use crate::state::violation::InvariantViolation;
@@ -21,7 +23,10 @@ use crate::state::{Entry, State};
 
 /// The decision of one resource on an acquire that it does not refuse outright.
 enum Admission {
-    Granted(Option<Box<Quote>>),
+    Granted {
+        quote: Option<Box<Quote>>,
+        is_bypass: bool,
+    },
     Queued,
     /// It would wait in vain.
     Hopeless(Box<Refusal>),
@@ -62,11 +67,20 @@ impl State {
         let mut others = Vec::new();
         let mut refused: Option<(ResourceId, Refusal)> = None;
         let mut wait_ms = 0;
-        for &id in ids {
+        let mut preferred = SmallVec::<[_; 4]>::from_slice(ids);
+        if is_pool && acquire.try_in_outage {
+            let resources = &self.records.resources;
+            preferred
+                .sort_by_key(|id| resources.get(*id).is_some_and(|it| it.is_shunned(entry.now)));
+        }
+        for id in preferred {
             let terms = self.records.resource(id)?.spec.terms(acquire, self.level());
             let refusal = match self.admission(entry, id, ids, acquire, &terms) {
-                Ok(Admission::Granted(quote)) => {
+                Ok(Admission::Granted { quote, is_bypass }) => {
                     let seq = self.create_lease(entry, id, submission, terms, None)?;
+                    if is_bypass {
+                        self.records.edit_lease(seq)?.outage = OutageRole::Bypassed;
+                    }
                     self.grant(entry, id, seq, quote)?;
                     return Ok(seq);
                 }
@@ -182,12 +196,15 @@ impl State {
         self.note_dimensions(id, lane, load)?;
 
         let resource = self.records.resource(id)?;
-        let request = Request { load, priority: acquire.priority.get(), lane, seq: LeaseSeq::NEW };
+        let (priority, tries_in_outage) = (acquire.priority.get(), acquire.try_in_outage);
+        let request = Request { load, priority, lane, seq: LeaseSeq::NEW, tries_in_outage };
         let turn = if self.admits(resource.with_id(id), request, now) {
-            Admission::Granted(quote)
+            Admission::Granted { quote, is_bypass: false }
+        } else if self.may_bypass(resource.with_id(id), request, members, now) {
+            Admission::Granted { quote, is_bypass: true }
         } else {
             let blocked = || self.blocked(resource.with_id(id), request, now);
-            let without_wait = || match resource.paused(now) {
+            let without_wait = || match resource.paused_for(request, now) {
                 Some(pause) => Refusal::Paused { retry_after_ms: pause.retry_after_ms() },
                 None => Refusal::LimitExceeded(blocked()),
             };

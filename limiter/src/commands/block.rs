@@ -19,7 +19,7 @@ use crate::model::time::LogTime;
 use crate::state::bill::Adoption;
 use crate::state::blocks::Block;
 use crate::state::blocks::size::trim;
-use crate::state::lease::{Client, Ended, LeaseRecord, LeaseStage};
+use crate::state::lease::{Client, Ended, LeaseRecord, LeaseStage, OutageRole};
 use crate::state::store::records::RecordKey;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
@@ -306,5 +306,6 @@ fn permit_record(block: &Block, lease: LeaseId, request: RequestId, now: LogTime
         is_fast: true,
         bill: None,
         terms: None,
+        outage: OutageRole::Waits,
     }
 }

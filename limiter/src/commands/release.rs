@@ -32,6 +32,7 @@ impl State {
                         *lease,
                         feedback,
                         ReportKind::Final,
+                        report.has_usage(),
                         end_lease,
                     )?)
                 }
@@ -98,7 +99,14 @@ impl State {
                     .correct_bill(entry, seq, report, usage.as_ref(), ReportKind::Running)
                     .map(drop)
             };
-            Ok(state.with_feedback(entry, *lease, feedback, ReportKind::Running, charge)?)
+            Ok(state.with_feedback(
+                entry,
+                *lease,
+                feedback,
+                ReportKind::Running,
+                used.is_some(),
+                charge,
+            )?)
         })?;
         self.lease_reply(seq, entry.now).map(Reply::Extended)
     }

@@ -35,6 +35,7 @@ fn acquire(key: &str) -> Command {
         lane: None,
         alternatives: Vec::new(),
         terms: None,
+        try_in_outage: false,
     })
 }
 

@@ -202,7 +202,7 @@ impl Holder {
         );
         held.granted += 1;
         // A resource with fast grants has no budgets, and its group may be below level 10.
-        let settled = Acquire { terms: None, ..acquire.clone() };
+        let settled = Acquire { terms: None, try_in_outage: false, ..acquire.clone() };
         held.unsettled.push_back((Settle { lease, acquire: settled, ttl_ms, call }, is_keyed));
         self.keys.extend(is_keyed.then(|| acquire.request.clone()));
         Ok(LeaseView {

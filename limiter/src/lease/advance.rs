@@ -4,7 +4,7 @@
 use crate::model::event::EventKind;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::outcome::Refusal;
-use crate::state::lease::Presence;
+use crate::state::lease::{OutageRole, Presence};
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -117,11 +117,16 @@ impl State {
         while steps > 0 {
             steps = self.refresh_lanes(entry.now, id, steps)?;
             let resource = self.records.resource(id)?;
-            let Some(head) = Self::head(resource) else { break };
+            let head = Self::head(resource);
             // A head without a lease is a defect, which `next_waiter` would hide.
-            self.records.lease(head)?;
+            head.map(|head| self.records.lease(head)).transpose()?;
             let next =
-                self.next_waiter(resource.with_id(id), head, entry.now).filter(|_| steps > 0);
+                head.and_then(|head| self.next_waiter(resource.with_id(id), head, entry.now));
+            let bypasser = match next {
+                Some((_, true)) => None,
+                Some((_, false)) | None => self.next_bypasser(resource.with_id(id), entry.now),
+            };
+            let next = bypasser.map(|seq| (seq, true)).or(next).filter(|_| steps > 0);
             let Some((seq, fits)) = next else { break };
             let lease = self.records.lease(seq)?;
             if lease.client.presence == Presence::Detached && resource.spec.queue.claim_ms == 0 {
@@ -135,9 +140,17 @@ impl State {
                 }
                 break;
             }
+            if bypasser.is_some() && self.has_healthier(resource, &lease.places()) {
+                self.avoid(seq, id)?;
+                steps -= 1;
+                continue;
+            }
             match resource.spec.is_billed().then(|| self.quote_waiter(entry, id, seq)).transpose() {
                 Ok(quote) => {
                     self.leave_pool(entry, seq, id)?;
+                    if bypasser.is_some() {
+                        self.records.edit_lease(seq)?.outage = OutageRole::Bypassed;
+                    }
                     self.grant(entry, id, seq, quote)?;
                 }
                 Err(Refusal::Internal(_)) => {

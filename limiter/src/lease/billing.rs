@@ -46,6 +46,10 @@ impl<'a> UsageReport<'a> {
         }
     }
 
+    pub fn has_usage(self) -> bool {
+        self.used.or(self.billed).or(self.counted).is_some()
+    }
+
     pub fn details(self) -> &'a BillDetails {
         self.details.unwrap_or(BillDetails::NONE)
     }

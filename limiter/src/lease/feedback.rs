@@ -14,7 +14,7 @@ use crate::model::outcome::Refusal;
 use crate::model::time::{LogTime, us};
 use crate::state::feedback::pacer::{Signal, Verdict};
 use crate::state::feedback::paces::Attempt;
-use crate::state::lease::{LeaseRecord, LeaseStage};
+use crate::state::lease::{LeaseRecord, LeaseStage, OutageRole};
 use crate::state::store::records::EditLease;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
@@ -49,6 +49,7 @@ impl State {
         lease: LeaseId,
         feedback: &Feedback,
         kind: ReportKind,
+        has_usage: bool,
         report_usage: impl FnOnce(&mut Self, &mut Entry) -> Result<(), InvariantViolation>,
     ) -> Result<(), InvariantViolation> {
         let id = self.records.lease(lease.number())?.resource;
@@ -63,17 +64,21 @@ impl State {
 
         self.note_outcome(lease.number(), feedback.outcome)?;
         self.follow_limits(entry.now, lease.number(), feedback)?;
+        let is_bypass = feedback.overloaded && self.apply_overload(entry.now, lease.number())?;
         match feedback.outcome {
-            Some(WorkOutcome::Throttled) => self.apply_rejection(entry, lease, feedback)?,
-            Some(outcome @ WorkOutcome::Failed) => {
+            Some(WorkOutcome::Throttled) if !is_bypass => {
+                self.apply_rejection(entry, lease, feedback)?;
+            }
+            Some(outcome @ (WorkOutcome::Throttled | WorkOutcome::Failed)) => {
                 let retry_after_ms = feedback.retry_after_ms;
                 let event = EventKind::Reported { lease, outcome, retry_after_ms };
                 entry.emit(self.records.resource(id)?, event);
             }
             Some(WorkOutcome::Ok) | None if kind == ReportKind::Final => {
-                self.apply_success(entry.now, lease.number(), feedback)?;
+                self.apply_success(entry, lease.number(), feedback, has_usage)?;
             }
-            Some(WorkOutcome::Ok) | None => {}
+            Some(WorkOutcome::Ok) => self.end_run(entry, lease.number())?,
+            None => {}
         }
         report_usage(self, entry)?;
         self.apply_observations(entry, lease, &observations, age_us)?;
@@ -206,20 +211,69 @@ impl State {
         Ok(())
     }
 
-    /// Counts a release as a success, unless it is silent and follows a `throttled` report.
+    /// Counts a release as a success, unless it is silent and follows a `throttled` report. Only
+    /// evidence ends a run of overloads, or raises an open quota.
     fn apply_success(
         &mut self,
-        now: LogTime,
+        entry: &mut Entry,
         seq: LeaseSeq,
         feedback: &Feedback,
+        has_usage: bool,
     ) -> Result<(), InvariantViolation> {
-        let counts = self.level().counts_successes();
+        let (lease, level) = (self.records.lease(seq)?, self.level());
+        if !level.counts_successes() || (feedback.outcome.is_none() && lease.origin().is_rejected) {
+            return Ok(());
+        }
+        let is_proven = feedback.outcome.is_some()
+            || !feedback.observed.is_empty()
+            || has_usage
+            || lease.has_totals()
+            || !level.needs_evidence();
+        if is_proven {
+            self.end_run(entry, seq)?;
+        }
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
-        if counts && (feedback.outcome.is_some() || !lease.origin().is_rejected) {
-            let record = changes.edit(lease.resource.key(), &mut resource.record);
-            record.count_success(attempt_of(lease), now);
+        let record = changes.edit(lease.resource.key(), &mut resource.record);
+        record.count_success(attempt_of(lease), is_proven, entry.now);
+        Ok(())
+    }
+
+    /// Applies a success to a run of overloads, if there is one.
+    fn end_run(&mut self, entry: &mut Entry, seq: LeaseSeq) -> Result<(), InvariantViolation> {
+        let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
+        if resource.run().is_none() {
+            return Ok(());
+        }
+        let (before, was_active) = (resource.paused(entry.now), resource.resumes_at().is_some());
+        let record = changes.edit(lease.resource.key(), &mut resource.record);
+        record.end_run(seq, attempt_of(lease), entry.now);
+        match resource.paused(entry.now) {
+            Some(view) if before.as_ref() != Some(&view) => {
+                entry.emit(resource, EventKind::Paused(view));
+            }
+            None if was_active && resource.resumes_at().is_none() => {
+                entry.emit(resource, EventKind::Resumed);
+            }
+            Some(_) | None => {}
         }
         Ok(())
+    }
+
+    /// Counts an overload. Returns true if the lease has bypassed the queue, so that nothing else follows.
+    fn apply_overload(&mut self, now: LogTime, seq: LeaseSeq) -> Result<bool, InvariantViolation> {
+        let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
+        let record = changes.edit(lease.resource.key(), &mut resource.record);
+        let is_bypass = lease.outage == OutageRole::Bypassed;
+        // A bypass that reports after the end of its run must not begin another.
+        if !is_bypass || record.run().is_some() {
+            record.count_overload(seq, attempt_of(lease).sent_at, now);
+        }
+        if is_bypass {
+            record.forgive_bypass(attempt_of(lease), now);
+            let progress = changes.edit(seq.key(), lease).progress.get_or_insert_default();
+            progress.throttled = Some((now, None));
+        }
+        Ok(is_bypass)
     }
 
     /// Applies a `throttled` report, which pauses the resource and may cut its pace.
@@ -238,6 +292,11 @@ impl State {
         }
         let outcome = WorkOutcome::Throttled;
         entry.emit(resource, EventKind::Reported { lease: id, outcome, retry_after_ms });
+
+        if !feedback.overloaded && resource.run().is_some() {
+            let record = changes.edit(lease.resource.key(), &mut resource.record);
+            record.run_mut().into_iter().for_each(|run| run.count_limit(now));
+        }
 
         let max_pause_ms = resource.spec.feedback.max_pause_ms;
         if max_pause_ms == 0 {
@@ -262,7 +321,7 @@ impl State {
             if verdict == Verdict::Rest {
                 pause.end_backoff();
             }
-            is_longer = pause.throttle(retry_after_ms, max_pause_ms, now);
+            is_longer = pause.throttle(feedback, max_pause_ms, now);
             until = pause.throttled_until;
         }
         match verdict {

@@ -58,9 +58,14 @@ impl State {
             self.note_outcome(lease.number(), feedback.outcome)?;
             self.report_late(entry, *lease, report)?;
         } else {
-            self.with_feedback(entry, *lease, feedback, ReportKind::Final, |state, entry| {
-                state.report_late(entry, *lease, report)
-            })?;
+            self.with_feedback(
+                entry,
+                *lease,
+                feedback,
+                ReportKind::Final,
+                report.has_usage(),
+                |state, entry| state.report_late(entry, *lease, report),
+            )?;
         }
         let record = self.records.edit_lease(lease.number())?;
         record.bill.iter_mut().for_each(|bill| bill.close(&mut self.indexes.bills));

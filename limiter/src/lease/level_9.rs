@@ -14,7 +14,7 @@ use crate::state::State;
 impl State {
     /// Below level 10, a bill cannot be partly estimated,
     /// and is ignored if any of its dimensions lacks a price. So a release that would need either is
-    /// billed at the fallback prices, and is an estimate as a whole.
+    /// billed at the fallback prices, and is an estimate as a whole. There are no outages either.
     #[must_use]
     pub fn release_at_level_9(&self, release: &Release) -> Release {
         let (mut accepted, level) = (release.clone(), self.level());
@@ -23,6 +23,7 @@ impl State {
         {
             accepted.billed = fold(billed, &bill.prices, level).or(accepted.billed);
         }
+        accepted.feedback.overloaded = false;
         let details = accepted.details.take().unwrap_or_default();
         let is_guess = details.estimated_part.is_some() || details.spend.is_some();
         if (is_guess || accepted.billed != release.billed) && !release.basis.is_unused() {

@@ -43,7 +43,7 @@ impl State {
         let lease = changes.edit(seq.key(), lease);
         lease.load = resource.spec.spell(&lease.load);
         lease.ttl_ms = resource.spec.lease.ttl_ms(ttl_ms);
-        lease.edit_share(|share| share.pool = None);
+        lease.edit_share(|share| (share.pool, share.avoided) = (None, Vec::new()));
         Ok(())
     }
 
@@ -75,6 +75,20 @@ impl State {
         let lease = changes.edit(seq.key(), lease);
         (lease.resource, lease.resource_name) = (first, first_name);
         lease.edit_share(|share| share.pool.get_or_insert_default().others = others);
+        Ok(())
+    }
+
+    /// Keeps a pool's lease from bypassing the queue of one resource. It still waits there.
+    pub(crate) fn avoid(
+        &mut self,
+        seq: LeaseSeq,
+        id: ResourceId,
+    ) -> Result<(), InvariantViolation> {
+        let EditLease { lease, resource, changes, .. } = self.records.place_mut(seq, Some(id))?;
+        resource.live.queue.triers.iter_mut().for_each(|triers| triers.remove(lease.priority, seq));
+        changes
+            .edit(seq.key(), lease)
+            .edit_share(|share| share.avoided.push(resource.name.clone()));
         Ok(())
     }
 

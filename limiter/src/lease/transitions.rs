@@ -30,7 +30,9 @@ use crate::model::numbers::TtlMs;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::time::LogTime;
 use crate::state::admission::terms::Terms;
-use crate::state::lease::{Client, Ended, Holding, LeaseRecord, LeaseStage, Pool, Presence, Share};
+use crate::state::lease::{
+    Client, Ended, Holding, LeaseRecord, LeaseStage, OutageRole, Pool, Presence, Share,
+};
 use crate::state::store::indexes::Retained;
 use crate::state::store::records::{EditLease, RecordKey};
 use crate::state::violation::InvariantViolation;
@@ -163,6 +165,7 @@ impl State {
             is_fast: false,
             bill: None,
             terms: acquire.terms,
+            outage: if acquire.try_in_outage { OutageRole::Tries } else { OutageRole::Waits },
         };
         self.insert_lease(seq, lease);
         Ok(seq)
@@ -238,6 +241,7 @@ impl State {
         // Beside a reserve, a bucket with overdraft grants before it is full.
         debug_assert!(
             resource.fits(&lease.load, entry.now, level)
+                || lease.outage == OutageRole::Bypassed
                 || resource.limits().all(|limit| {
                     let loan = limit.counter.gate.as_ref().map_or(0, |gate| gate.loan_max());
                     let fit = limit.fit_with(limit.needed(&lease.load, level), loan);
@@ -282,11 +286,12 @@ impl State {
         let timer = tracked.timer();
         let lease = changes.edit(seq.key(), tracked);
         let record = changes.edit(lease.resource.key(), &mut resource.record);
+        let is_bypass = lease.outage == OutageRole::Bypassed;
         let charges = record.limits_mut().map(|mut limit| {
             // The rates of an adopted permit are charged by its settle or by the write-off.
             let is_unknown = path == GrantPath::Adopted && limit.spec.rule.is_rate();
             let cost = if is_unknown { 0 } else { limit.cost(&lease.load) };
-            if let Some(gate) = &mut limit.counter.gate {
+            if let Some(gate) = limit.counter.gate.as_mut().filter(|_| !is_bypass) {
                 gate.space_out_if_saturated(cost, lease.arrived, entry.now);
                 gate.count_consumer(consumer, cost, entry.now);
             }
@@ -294,9 +299,11 @@ impl State {
             limit.charge(cost, entry.now)
         });
         let charges = charges.collect();
-        if let Some(pacer) = record.pacer_mut() {
-            pacer.count_grant(entry.now);
+        if !is_bypass {
+            lease.outage = OutageRole::Waits;
+            record.pacer_mut().into_iter().for_each(|pacer| pacer.count_grant(entry.now));
         }
+        record.run_mut().into_iter().for_each(|run| run.count_grant(seq, entry.now));
         // The client of a permit has been promised its TTL already.
         if level.bounds_carry_over() && !path.is_fast() {
             lease.ttl_ms = record.spec.lease.ttl_ms(Some(lease.ttl_ms));
@@ -419,6 +426,7 @@ impl State {
                 resource.live.deferred.remove(&seq);
                 let record = changes.edit(id.key(), &mut resource.record);
                 record.limits_mut().for_each(|mut limit| limit.free(&lease.load));
+                record.run_mut().map(|run| run.forget(seq));
                 Some(holding.fencing_token)
             }
             LeaseStage::Ended(_) => return Err(InvariantViolation::new("a lease ends twice")),

@@ -194,7 +194,7 @@ impl Gate {
     }
 
     /// Returns true if the configured quota stands for an unknown one.
-    pub(super) fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         self.settings.adaptive && self.rule.quota() >= caps::OPEN_QUOTA
     }
 

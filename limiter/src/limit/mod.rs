@@ -4,6 +4,7 @@
 //! [`Counter`], along with the gate that feedback from the provider may add. A [`Limit`] borrows both.
 
 mod bucket;
+mod configured;
 pub(crate) mod consumers;
 mod debt;
 pub(crate) mod fixed;
@@ -197,14 +198,22 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
     }
 
     /// Returns false if a rate limit cannot have `needed` units free by the deadline, even at its
-    /// full quota, without blocks, and after a refund of `refundable` units.
-    pub fn may_fit_by(&self, needed: u64, refundable: u128, deadline: LogTime) -> bool {
+    /// full quota, without blocks, and after a refund of `refundable` units. A request that
+    /// `may_bypass` the pace need not wait for observed debits either.
+    pub fn may_fit_by(
+        &self,
+        needed: u64,
+        refundable: u128,
+        may_bypass: bool,
+        deadline: LogTime,
+    ) -> bool {
+        let gate = self.gate().filter(|gate| gate.is_metered() || !may_bypass);
         let may_fit = |(rule, usage): (Rule, &Usage)| {
             usage.may_fit_by(rule, needed.min(rule.capacity()), refundable, deadline)
         };
         needed == 0
             || (may_fit((self.spec.rule, &self.counter.usage))
-                && self.gate().and_then(|gate| gate.unpaced_at(deadline)).is_none_or(may_fit))
+                && gate.and_then(|gate| gate.unpaced_at(deadline)).is_none_or(may_fit))
     }
 
     fn needed_of_counter(&self, cost: u64) -> u64 {

@@ -210,7 +210,7 @@ impl Limit<'_> {
     pub fn wholes(&self, base: u64) -> impl Iterator<Item = Whole<'_>> {
         let (rule, overdraws) = (self.spec.rule, self.spec.overdraft);
         let opens = Fit::OnRelease;
-        let own = Whole { usage: &self.counter.usage, rule, overdraws, base: rule.quota(), opens };
+        let own = Whole::unpaced(&self.counter.usage, rule, overdraws);
         let gated = |usage, rule, opens| Some(Whole { usage, rule, overdraws: true, base, opens });
         let wholes = match self.gate() {
             Some(gate @ Gate { meters: Some(meters), .. }) => {
@@ -244,7 +244,11 @@ pub(crate) struct Whole<'a> {
     opens: Fit,
 }
 
-impl Whole<'_> {
+impl<'a> Whole<'a> {
+    pub(super) fn unpaced(usage: &'a Usage, rule: Rule, overdraws: bool) -> Self {
+        Self { usage, rule, overdraws, base: rule.quota(), opens: Fit::OnRelease }
+    }
+
     pub(super) fn backlog(&self, now: LogTime) -> u128 {
         backlog(self.usage, self.rule, now)
     }

@@ -375,11 +375,15 @@ pub struct Acquire {
     pub alternatives: Vec<ResourceName>,
     /// Further terms for its budgets.
     pub terms: Option<Box<BillTerms>>,
+    /// True if it does not wait for the end of an outage. Like `terms`, this does not tell one request from
+    /// another.
+    pub try_in_outage: bool,
 }
 stored!(Acquire: [request, resource] load [priority, wait_ms, ttl_ms, metadata] {
     1: lane since LEVEL_SHARING,
     2: alternatives since LEVEL_SHARING,
     3: terms since LEVEL_EDITS,
+    4: try_in_outage since LEVEL_EDITS,
 });
 
 impl Acquire {
@@ -390,8 +394,9 @@ impl Acquire {
         if self.lane.take_if(|lane| lane.is_default()).is_some() && level.tells_lanes_apart() {
             terms.get_or_insert_default().names_default_lane = true;
         }
+        let try_in_outage = std::mem::take(&mut self.try_in_outage);
         let body = hash_of(self);
-        self.terms = terms;
+        (self.terms, self.try_in_outage) = (terms, try_in_outage);
         body
     }
 
@@ -797,6 +802,7 @@ mod tests {
             lane: Some(LaneName::new(lane).unwrap()),
             alternatives: Vec::new(),
             terms: None,
+            try_in_outage: false,
         };
         let report = || SyncBlocks::new(HolderId { node: 1, process: 1 });
 

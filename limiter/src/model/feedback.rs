@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
-use crate::model::level::LEVEL_PACE;
+use crate::model::level::{LEVEL_EDITS, LEVEL_PACE};
 use crate::model::name::LimitName;
 use crate::model::numbers::{Bounds, OutOfBounds};
 use crate::model::stored::stored;
@@ -21,8 +21,13 @@ pub struct Feedback {
     pub observed: BTreeMap<LimitName, u64>,
     /// Further details on some of the observed limits.
     pub quotas: BTreeMap<LimitName, ProviderQuota>,
+    /// True if the provider responded with 503 or 529. The outcome is then `Throttled` or `Failed`.
+    pub overloaded: bool,
 }
-stored!(Feedback: [] outcome [retry_after_ms, observed] { 1: quotas since LEVEL_PACE });
+stored!(Feedback: [] outcome [retry_after_ms, observed] {
+    1: quotas since LEVEL_PACE,
+    2: overloaded since LEVEL_EDITS,
+});
 
 /// The quota that an observed `remaining` belongs to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +42,9 @@ impl Feedback {
     pub(crate) fn validate(&self) -> Result<(), OutOfBounds> {
         if let Some(retry_after_ms) = self.retry_after_ms {
             Bounds::WAIT_MS.check("retry_after_ms", retry_after_ms)?;
+        }
+        if self.overloaded && matches!(self.outcome, None | Some(WorkOutcome::Ok)) {
+            return Err(OutOfBounds("overloaded needs the outcome throttled or failed".to_owned()));
         }
         if self.observed.len() > caps::LIMITS_PER_RESOURCE_MAX {
             let max = caps::LIMITS_PER_RESOURCE_MAX;

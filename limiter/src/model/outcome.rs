@@ -626,7 +626,7 @@ pub struct BillView {
     pub budgets: Vec<(ResourceName, Vec<(LimitName, u64)>)>,
     /// The shadow budgets that would have rejected the grant.
     pub over_budget: Vec<String>,
-    /// The reason why the last report left the spend unchanged, if it did.
+    /// The reason why the last report could not be priced in full, if any. The spend is then at least the charge.
     pub unpriced: Option<Unpriced>,
 }
 
@@ -672,7 +672,7 @@ pub struct Released {
     pub debited: Vec<(LimitName, u64)>,
     /// The final spend; `None` without prices.
     pub spend: Option<u64>,
-    /// The reason why the report left the spend unchanged, if it did.
+    /// The reason why the report could not be priced in full, if any. The spend is then at least the charge.
     pub unpriced: Option<Unpriced>,
     /// The part of `spend` that is an estimate, from level 10.
     pub estimated_spend: u64,
@@ -800,6 +800,8 @@ pub struct ResourceUsage {
     pub blocks: u64,
     /// The active pause, if any.
     pub paused: Option<PauseView>,
+    /// The length of the provider's outage so far, if there is one.
+    pub outage_ms: Option<u64>,
     /// Each limit, in name order.
     pub limits: Vec<LimitUsage>,
 }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::caps;
+use crate::collections::index;
+use crate::collections::triers::Triers;
 use crate::limit::Usage;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::outcome::LeaseState;
@@ -187,7 +189,7 @@ impl State {
         })
     }
 
-    /// The deferred set and the per-dimension queues match the lease records.
+    /// The deferred set, the waiters with `try_in_outage` and the per-dimension queues match the lease records.
     fn check_deferred_and_dimensions(&self, resource: &Resource) -> Result<(), Broken> {
         let lease = |seq: LeaseSeq| self.records.leases.get(seq);
         let held = resource.live.held.iter();
@@ -196,7 +198,16 @@ impl State {
             format!("{}: the deferred set does not match the leases", resource.name)
         })?;
 
-        let queue = &resource.live.queue;
+        let (queue, mut triers) = (&resource.live.queue, Triers::default());
+        let waiters =
+            queue.kept_from(0, LeaseSeq::FIRST).filter_map(|seq| Some((seq, lease(seq)?)));
+        for (seq, lease) in waiters.filter(|(_, lease)| lease.tries_in(&resource.name)) {
+            triers.insert(lease.priority, seq, index::hash(lease.lane().as_str()));
+            triers.set_skipped(lease.priority, seq, lease.client.presence == Presence::Skipped);
+        }
+        ensure(queue.triers.as_deref().map_or(triers.len() == 0, |it| *it == triers), || {
+            format!("{}: the index of waiters with try_in_outage is wrong", resource.name)
+        })?;
         for name in resource.spec.dimensions() {
             let cost = Cost::Dimension(name.clone());
             let waiters = queue.kept_from(0, LeaseSeq::FIRST).filter_map(lease);
@@ -247,7 +258,8 @@ impl State {
     fn check_work_conserving(&self, id: ResourceId, resource: &Resource) -> Result<(), Broken> {
         let next = Self::head(resource)
             .and_then(|head| self.next_waiter(resource.with_id(id), head, self.now()));
-        let fits = !resource.deleted && next.is_some_and(|(_, fits)| fits);
+        let bypasser = self.next_bypasser(resource.with_id(id), self.now());
+        let fits = !resource.deleted && (next.is_some_and(|(_, fits)| fits) || bypasser.is_some());
         let left_over = resource.is_due(self.now());
         ensure(!fits || left_over, || {
             format!("{}: the head of the queue fits and waits", resource.name)

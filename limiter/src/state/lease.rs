@@ -14,7 +14,7 @@ use crate::model::command::NO_CALL;
 use crate::model::event::Corrections;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::lease_id::LeaseId;
-use crate::model::level::{LEVEL_ENDINGS, LEVEL_FAIRNESS};
+use crate::model::level::{LEVEL_EDITS, LEVEL_ENDINGS, LEVEL_FAIRNESS};
 use crate::model::load::Load;
 use crate::model::name::{DEFAULT_LANE, LaneName, LimitName, RequestId, ResourceName};
 use crate::model::numbers::Metadata;
@@ -56,6 +56,19 @@ pub struct LeaseRecord {
     pub(crate) bill: Option<Box<Bill>>,
     /// Those of the acquire, while the lease waits.
     pub(crate) terms: Option<Box<BillTerms>>,
+    pub(crate) outage: OutageRole,
+}
+
+/// The behavior of a lease in an outage.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum OutageRole {
+    /// It waits for the end, or was granted in the ordinary way.
+    #[default]
+    Waits,
+    /// It has `try_in_outage`, and has not been granted yet.
+    Tries,
+    /// It has bypassed the queue.
+    Bypassed,
 }
 
 /// The lane and the pool of a lease.
@@ -73,8 +86,13 @@ pub(crate) struct Share {
     pub pool: Option<Box<Pool>>,
     /// The prediction for which its lane has paid; `None` for a report of the whole load.
     pub paid: Option<(Measure, UsageRatio)>,
+    /// The resources of its pool whose queues a waiter does not bypass, because another was healthier.
+    pub avoided: Vec<ResourceName>,
 }
-stored!(Share: [] lane [ceilings, reserves, earns_no_credit, pool] { 1: paid since LEVEL_FAIRNESS });
+stored!(Share: [] lane [ceilings, reserves, earns_no_credit, pool] {
+    1: paid since LEVEL_FAIRNESS,
+    2: avoided since LEVEL_EDITS,
+});
 
 /// The state of a lease that was requested from a pool, and waits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -236,7 +254,14 @@ impl LeaseRecord {
 
     /// The lease as a request with this load.
     pub(crate) fn request_with<'a>(&'a self, seq: LeaseSeq, load: &'a Load) -> Request<'a> {
-        Request { load, priority: self.priority, lane: self.lane(), seq }
+        let tries_in_outage = self.outage != OutageRole::Waits;
+        Request { load, priority: self.priority, lane: self.lane(), seq, tries_in_outage }
+    }
+
+    /// Returns true if a waiter may bypass the queue of one of its resources.
+    pub(crate) fn tries_in(&self, resource: &ResourceName) -> bool {
+        self.outage == OutageRole::Tries
+            && self.share.as_ref().is_none_or(|share| !share.avoided.contains(resource))
     }
 
     /// The time of its next timeout; `None` once it has ended.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
+use crate::collections::index;
 use crate::collections::live::{Leases, LiveLeases};
 use crate::limit::gate::Gate;
 use crate::limit::{Counter, Fit, Limit};
@@ -20,7 +21,7 @@ use crate::model::spec::{Cost, ResourceSpec};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::copies::BudgetCopy;
-use crate::state::feedback::pause::{INDEFINITE, PauseState};
+use crate::state::feedback::pause::{INDEFINITE, PauseState, fit_after};
 use crate::state::lanes::LaneClock;
 use crate::state::lanes::standing::Fairness;
 use crate::state::lease::{LeaseRecord, Presence};
@@ -169,11 +170,7 @@ impl ResourceRecord {
 
     /// The time at which the last pause ends.
     pub(crate) fn pause_fit(&self) -> Fit {
-        if self.paused_until() == INDEFINITE {
-            Fit::OnRelease
-        } else {
-            Fit::At(self.paused_until())
-        }
+        fit_after(self.paused_until())
     }
 
     /// The limits with what the blocks among `live` reserve.
@@ -300,6 +297,10 @@ impl Resource {
         queue.push(lease.priority, seq, lease.load.total());
         if lease.pool().is_some() && lease.resource_name != self.record.name {
             queue.mark_duplicate(seq);
+        }
+        if lease.tries_in(&self.record.name) {
+            let lane = index::hash(lease.lane().as_str());
+            queue.triers.get_or_insert_default().insert(lease.priority, seq, lane);
         }
         for (name, units) in lease.load_in(&self.record.spec).dimensions() {
             if self.record.spec.counts(name.as_str()) {

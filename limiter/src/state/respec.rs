@@ -59,10 +59,11 @@ impl ResourceRecord {
 
         let feedback = self.spec.feedback;
         self.limits_mut().for_each(|limit| limit.counter.regate(limit.spec, feedback, now));
-        if let Some(pause) = &mut self.pause {
-            pause
-                .pacer
-                .take_if(|_| before.limits != self.spec.limits || before.feedback != feedback);
+        if self.pause.is_some()
+            && (before.limits != self.spec.limits || before.feedback != feedback)
+        {
+            self.pause.iter_mut().for_each(|pause| pause.pacer = None);
+            self.keep_cuts();
         }
         is_tightened
     }

@@ -154,7 +154,8 @@ impl State {
                     .and_then(|fit| others.fold(fit, Ord::min).time())
             }
         };
-        let times = [timer, lane, next_grant, resource.resumes_at()];
+        let bypass = self.bypassers(resource.with_id(id), from).filter_map(|(_, fit)| fit.time());
+        let times = [timer, lane, next_grant, bypass.min(), resource.resumes_at()];
         times.into_iter().flatten().min().filter(|at| at.0 < u64::MAX)
     }
 }

@@ -211,6 +211,7 @@ impl Run<'_> {
             lane: LaneName::new(&tenant.name).ok(),
             alternatives: names.collect(),
             terms: None,
+            try_in_outage: false,
         })
     }
 

@@ -39,6 +39,7 @@ fn acquire(key: impl std::fmt::Display) -> Acquire {
         lane: None,
         alternatives: Vec::new(),
         terms: None,
+        try_in_outage: false,
     }
 }
 

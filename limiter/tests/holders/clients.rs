@@ -49,6 +49,7 @@ impl World {
             lane: None,
             alternatives: Vec::new(),
             terms: None,
+            try_in_outage: false,
         }
     }
 

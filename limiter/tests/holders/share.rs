@@ -116,6 +116,7 @@ impl Node {
             lane: None,
             alternatives: Vec::new(),
             terms: None,
+            try_in_outage: false,
         };
         let request = FastRequest { acquire: &acquire, owner: None, call: 1, is_keyed: true };
         let is_fast =

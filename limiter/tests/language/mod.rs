@@ -30,7 +30,7 @@
 //! # Leases
 //! ```text
 //! acquire NAME [load=N|DIM.N/DIM.N] [wait=T] [prio=N] [ttl=T] [key=KEY] [meta.NAME=VALUE]
-//!     [lane=LANE] [or=NAME/NAME]
+//!     [lane=LANE] [or=NAME/NAME] [try=true]      `try` is `try_in_outage`
 //! crowd NAME N [as acquire]         N acquires in one entry
 //! call NAME [call=N] [as acquire]   an acquire with a call number, which identifies one attempt
 //! withdraw NAME [shared=true] [as acquire]   cancels the acquire with this key
@@ -43,7 +43,7 @@
 //! keepalive KEY...
 //! cancel KEY...
 //! ```
-//! A `REPORT` is `used=LOAD|{}`, `outcome=ok|failed|throttled`, `retry=T`,
+//! A `REPORT` is `used=LOAD|{}`, `outcome=ok|failed|throttled`, `overloaded=true`, `retry=T`,
 //! `observed=LIMIT.N/LIMIT.N`, `limit=N` or `reset=T`. The last two apply to every observed limit.
 //!
 //! # The log
@@ -439,6 +439,7 @@ pub fn acquire(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Acquire> 
         lane: sharing::lane(args)?,
         alternatives: sharing::alternatives(args)?,
         terms: billing::terms(args)?,
+        try_in_outage: take(args, "try").map_or(Ok(false), number)?,
     };
 
     let mut metadata = BTreeMap::new();
@@ -489,6 +490,7 @@ pub fn feedback(args: &mut ArgumentConsumer<'_>) -> Result<Feedback> {
     Ok(Feedback {
         quotas: limits_with_quota.map(|name| (name.clone(), quota)).collect(),
         outcome: outcome.transpose()?,
+        overloaded: take(args, "overloaded").map_or(Ok(false), number)?,
         retry_after_ms: take(args, "retry").map(time_ms).transpose()?,
         observed: (*observed).clone(),
     })

@@ -327,6 +327,9 @@ pub fn resource(view: &ResourceView) -> String {
 /// Formats the current usage of a resource.
 pub fn usage(usage: &ResourceUsage) -> String {
     let mut line = format!("held {}{}", usage.held, paused(usage.paused.as_ref()));
+    if let Some(outage_ms) = usage.outage_ms {
+        line += &format!(", outage for {}", ms(outage_ms));
+    }
     if usage.blocks > 0 {
         line += &format!(", blocks {}", usage.blocks);
     }

@@ -12,6 +12,7 @@
 #![allow(clippy::float_arithmetic, clippy::disallowed_types, missing_docs)]
 
 mod harness;
+mod outage;
 mod provider;
 mod run;
 mod scenario;

@@ -99,6 +99,14 @@ pub struct Response {
     pub retry_after: Option<f64>,
     /// The headers for the request quota and for the token quota.
     pub headers: Option<[Option<Headers>; 2]>,
+    /// True for a 529.
+    pub is_overloaded: bool,
+}
+
+impl Response {
+    fn overload(retry_after: Option<f64>) -> Self {
+        Self { is_ok: false, retry_after, headers: None, is_overloaded: true }
+    }
 }
 
 impl Provider {
@@ -142,13 +150,13 @@ impl Provider {
     pub fn request(&mut self, tokens: f64, now: f64, sample: f64) -> Response {
         let now = now.max(self.connects_at);
         if self.outage.contains(&now) {
-            return Response { is_ok: false, retry_after: None, headers: None };
+            return Response::overload(None);
         }
         let is_noise = sample < self.noise_share
             && self.noise_during.contains(&now)
             && now % MINUTE < self.noise_seconds_per_minute;
         if is_noise && !self.noise_is_429 {
-            return Response { is_ok: false, retry_after: self.noise_retry_after, headers: None };
+            return Response::overload(self.noise_retry_after);
         }
         // In these arrays, index 0 is for requests and index 1 for tokens.
         let (quotas, costs, algorithm) = (self.quotas_at(now), [1.0, tokens], self.algorithm);
@@ -201,6 +209,7 @@ impl Provider {
             (nth == 0 || self.has_token_headers).then_some(Headers { limit, remaining, reset })
         });
         Response {
+            is_overloaded: false,
             is_ok,
             retry_after: retry_after.filter(|_| !is_ok),
             headers: (self.has_headers && now < self.headers_until).then_some(headers),

@@ -237,6 +237,8 @@ pub fn run_through(
         jobs_started: 0,
         sent: Vec::new(),
     };
+    // A workload that should outlast an outage has timeouts.
+    run.agenda.group.tries_in_outage = run.provider.outage.is_empty();
     workload.jobs.iter().for_each(|at| run.start_job(*at, false));
     workload.workers.iter().for_each(|at| run.start_job(*at, true));
     for &arrival in &workload.extra_jobs {
@@ -333,7 +335,8 @@ impl Run {
 /// Builds the release that reports a response to the limiter, as the client libraries do.
 fn release(lease: LeaseId, response: Response) -> Command {
     let mut feedback = Feedback {
-        outcome: (!response.is_ok).then_some(WorkOutcome::Throttled),
+        outcome: Some(if response.is_ok { WorkOutcome::Ok } else { WorkOutcome::Throttled }),
+        overloaded: response.is_overloaded,
         retry_after_ms: response.retry_after.map(|seconds| (seconds * 1e3) as u64),
         ..Feedback::default()
     };

@@ -96,6 +96,7 @@ impl Group {
             lane: None,
             alternatives: Vec::new(),
             terms: None,
+            try_in_outage: false,
         }
     }
 

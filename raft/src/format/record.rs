@@ -168,6 +168,7 @@ mod tests {
                 lane: LaneName::new(&format!("lane{}", nth % 8)).ok(),
                 alternatives: Vec::new(),
                 terms: None,
+                try_in_outage: false,
             })
         });
         // At this log time, the number of a window's segment has its longest encoding.

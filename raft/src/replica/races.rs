@@ -60,6 +60,7 @@ fn one_waits() -> (Arc<Replica>, LeaseId) {
             lane: None,
             alternatives: Vec::new(),
             terms: None,
+            try_in_outage: false,
         })
     };
 

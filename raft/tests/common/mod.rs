@@ -85,6 +85,7 @@ pub fn acquire_for(resource: &str, id: &str, wait_ms: u64, ttl_ms: u64) -> Comma
         lane: None,
         alternatives: Vec::new(),
         terms: None,
+        try_in_outage: false,
     })
 }
 

@@ -169,6 +169,9 @@ fn notes_of(stats: &ResourceStats) -> impl Iterator<Item = String> {
     let recent = |n: u64, what: &str| (n > 0).then(|| format!("{what} in the last 10s: {n}"));
     [
         stats.paused.as_ref().map(|pause| format!("paused {}", resource::describe_pause(pause))),
+        stats
+            .outage_ms
+            .map(|ms| format!("provider outage: no success for {}", duration::about(ms))),
         recent(stats.recent.timed_out, "requests that timed out"),
         (stats.deferred > 0).then(|| format!("late grants that wait: {}", stats.deferred)),
         resource::describe_blocks(stats),

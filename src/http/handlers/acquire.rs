@@ -160,6 +160,7 @@ pub fn item(
         metadata: Metadata::new(body.metadata)?,
         lane: convert::lanes::name(body.lane.as_deref())?,
         alternatives,
+        try_in_outage: body.try_in_outage,
     };
     let hold_until = Instant::now() + Duration::from_millis(body.hold_ms);
     let hold_until = answer_by.map_or(hold_until, |by| by.min(hold_until));

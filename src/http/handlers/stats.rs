@@ -28,9 +28,6 @@ const BUCKETS_MAX: u64 = 250_000;
 const LONG_RANGES: [(&str, u64); 3] = [("24h", 1), ("7d", 7), ("30d", 30)];
 /// A quota may differ from the provider's limit by a tenth of it without a warning.
 const QUOTA_TOLERANCE_DIVISOR: u64 = 10;
-const NO_FEEDBACK: &str = "The pace keeps rising, because the resource has no quotas and no client has \
-    reported a quota or a 429. If your workers call `acquire` themselves, nothing limits them: set \
-    quotas, or use `install`, `wrap`, `rq.fetch` or the proxy.";
 
 /// Get the statistics of a resource
 ///
@@ -73,6 +70,7 @@ fn stats_response(name: &core::ResourceName, status: ResourceStatus, group: &str
     stats.throughput = recent.throughput;
     stats.wait_ms = recent.wait_ms;
     stats.paused = usage.paused.as_ref().map(wire_pause);
+    stats.outage_ms = usage.outage_ms;
     stats.skipped = usage.skipped;
     stats.recent = recent.counts;
     stats.lanes = lanes;
@@ -90,20 +88,8 @@ pub(super) fn wire_limits(
     limits: &[core::LimitUsage],
     spec: &core::ResourceSpec,
 ) -> BTreeMap<String, LimitStats> {
-    let has_feedback = limits.iter().any(|limit| {
-        limit.provider_limit.is_some()
-            || limit.debited > 0
-            || limit.pace_cause == Some(core::PaceCause::Throttled)
-    });
-    let is_unguided =
-        !has_feedback && limits.iter().all(|limit| limit.quota >= core::caps::OPEN_QUOTA);
-    let wire = |limit: &core::LimitUsage| {
-        let mut stats = wire_limit(resource, limit, spec);
-        if is_unguided && limit.pace > Some(2 * core::caps::START_PACE) {
-            stats.warning = Some(NO_FEEDBACK.to_owned());
-        }
-        (limit.name.to_string(), stats)
-    };
+    let wire =
+        |limit: &core::LimitUsage| (limit.name.to_string(), wire_limit(resource, limit, spec));
     limits.iter().map(wire).collect()
 }
 

@@ -426,3 +426,32 @@ fn slow_adaptive_resources_keep_their_quota_and_their_pace() {
     let expected = ["provider_limit", "starting", "throttled", "observed", "recharged", "debited"];
     assert_frequent(&decisions.concat(), &expected);
 }
+
+#[test]
+fn bypasses_of_an_outage_keep_the_configured_limits() {
+    let mut bypasses = 0;
+    for seed in 0..20 {
+        let (mut random, mut group) = (StdRng::seed_from_u64(seed), Group::new());
+        let put = random_put(&mut group, &mut random);
+        group.apply(0, vec![put]);
+        for _ in 0..300 {
+            let held = group.state.held(&api(), None, 100, group.state.now()).unwrap();
+            let command = if held.is_empty() || random.random_bool(0.5) {
+                let Command::Acquire(acquire) = group.acquire(0) else { panic!() };
+                let (load, try_in_outage) = (random_load(&mut random, 8), random.random_bool(0.7));
+                Command::Acquire(Acquire { load, try_in_outage, ..acquire })
+            } else {
+                let overloaded = random.random_bool(0.97);
+                let outcome =
+                    [WorkOutcome::Throttled, WorkOutcome::Failed][random.random_range(0..2)];
+                let outcome = Some(if overloaded { outcome } else { WorkOutcome::Ok });
+                let feedback = Feedback { outcome, overloaded, ..Feedback::default() };
+                Command::Release(Release { feedback, ..Release::new(held[0].id, None) })
+            };
+            group.apply(random.random_range(0..40_000), vec![command]);
+        }
+        assert_eq!(group.audit.breaches().1, [], "seed {seed}");
+        bypasses += group.leases.iter().filter(|lease| group.state.has_bypassed(**lease)).count();
+    }
+    assert!(bypasses >= 100, "only {bypasses} bypasses");
+}

@@ -121,6 +121,7 @@ impl State {
                 priority: caps::PRIORITY_MAX,
                 lane: &DEFAULT_LANE,
                 seq: LeaseSeq::NEW,
+                tries_in_outage: false,
             };
             let queued = self.records.resources.get(id).filter(|budget| budget.has_waiting());
             let queue_ms = queued.map(|budget| self.estimate_ms(budget.with_id(id), last, at));

@@ -54,7 +54,7 @@ impl State {
         Blocked {
             violated,
             ceilings,
-            pause: resource.paused(now).map(|pause| pause.cause),
+            pause: resource.paused_for(request, now).map(|pause| pause.cause),
             is_behind_deferred: deferred.any(|seq| seq != request.seq),
             is_reserved,
             retry_after_ms: 0,
@@ -83,9 +83,21 @@ impl State {
         resource.live.lanes.as_ref().and_then(|_| self.lane(resource.id, request.lane))
     }
 
-    /// The waiters that will be granted before a request. With lanes this is an estimate, in which
-    /// every other lane has weight 1 and gets its share for as long as the request's own is served.
+    /// The waiters that will be granted before a request. In a bypass, they are at most the others that
+    /// have its flag.
     pub(crate) fn ahead(&self, resource: ResourceRef<'_>, request: Request<'_>) -> Sum {
+        let all = self.ahead_in_turn(resource, request);
+        if !resource.is_bypassed_by(request) {
+            return all;
+        }
+        let triers = resource.live.queue.triers.as_ref().map_or(0, |triers| triers.len());
+        let count = triers.saturating_sub((request.seq != LeaseSeq::NEW).into()).min(all.count);
+        Sum { count, load: all.load / u128::from(all.count.max(1)) * u128::from(count) }
+    }
+
+    /// The waiters whose turn comes before that of a request. With lanes this is an estimate, in which
+    /// every other lane has weight 1 and gets its share for as long as the request's own is served.
+    fn ahead_in_turn(&self, resource: ResourceRef<'_>, request: Request<'_>) -> Sum {
         let (queue, Request { priority, seq, .. }) = (&resource.live.queue, request);
         let Some(order) = &resource.live.lanes else { return queue.ahead(priority, seq) };
         let lane = self.lane(resource.id, request.lane);
@@ -128,10 +140,11 @@ impl State {
     ) -> u64 {
         let (queue, level) = (&resource.live.queue, self.level());
         let Request { load, priority, seq, .. } = request;
+        let is_bypass = resource.is_bypassed_by(request);
         let fits_ms = |limit: Limit<'_>, ahead: Sum| {
             let cost_ahead = match &limit.spec.cost {
                 Cost::One => u128::from(ahead.count),
-                Cost::Dimension(name) if resource.live.lanes.is_some() => {
+                Cost::Dimension(name) if resource.live.lanes.is_some() || is_bypass => {
                     let units = queue.dimensions.get(name).map_or(0, |queue| queue.total().load);
                     units * u128::from(ahead.count) / u128::from(queue.total().count.max(1))
                 }
@@ -142,13 +155,23 @@ impl State {
                 Cost::Load | Cost::Dimension(_) => ahead.load,
             };
             let needed = cost_ahead.saturating_add(u128::from(limit.needed(load, level)));
-            let fits_us = limit.fits_in_us(needed, ahead.count, now);
+            let fits_us = match is_bypass {
+                true => limit.configured_in_us(needed, now),
+                false => limit.fits_in_us(needed, ahead.count, now),
+            };
             fits_us.map_or(caps::RETRY_AFTER_CONCURRENCY_MS, |us| us.div_ceil(1000))
         };
 
         let ahead = self.ahead(resource, request);
+        let paused_ms = resource.paused_for(request, now).map_or(1, |pause| pause.retry_after_ms());
         let mut estimate_ms =
             resource.limits().map(|limit| fits_ms(limit, ahead)).fold(1, u64::max);
+        if is_bypass {
+            let lane = self.lane_in(resource, request);
+            let parts = lane.map(|lane| resource.parts(lane, now, level)).unwrap_or_default();
+            let ceilings = resource.map_parts(&parts, true, |it, _| fits_ms(it, Sum::default()));
+            return ceilings.fold(estimate_ms.max(paused_ms), u64::max).min(caps::DURATION_MS_MAX);
+        }
         if let Some(lane) = self.lane_in(resource, request) {
             let (parts, own) =
                 (resource.parts(lane, now, self.level()), lane.queue.before(priority, seq));
@@ -168,7 +191,6 @@ impl State {
             let recharge_ms = self.recharge_at(*seq, now).map(|at| at.in_ms(now));
             estimate_ms = estimate_ms.max(recharge_ms.unwrap_or(caps::RETRY_AFTER_CONCURRENCY_MS));
         }
-        let paused_ms = resource.paused(now).map_or(1, |pause| pause.retry_after_ms());
         estimate_ms.max(paused_ms).min(caps::DURATION_MS_MAX)
     }
 }

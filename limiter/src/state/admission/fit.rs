@@ -114,6 +114,24 @@ impl State {
         })
     }
 
+    /// The reserves in a limit, apart from that of one lane.
+    pub(super) fn other_reserves(
+        &self,
+        resource: ResourceRef<'_>,
+        limit: &Limit<'_>,
+        own: &LaneName,
+    ) -> SmallVec<[Reserve<'_>; 4]> {
+        let others = resource.spec.lanes.iter().filter_map(|(key, settings)| {
+            let quota = *settings.reserve.get(limit.name)?;
+            let lane = self.lane(resource.id, &key.lane().filter(|other| other != own)?);
+            Some(Reserve {
+                quota,
+                counter: lane.and_then(|lane| lane.reserve_in(limit.counter.id)),
+            })
+        });
+        others.collect()
+    }
+
     /// Like [`State::limit_fit`], without the sums that level 5 keeps. O(reserves) for each step.
     pub(crate) fn search_fit(
         &self,
@@ -122,15 +140,7 @@ impl State {
         request: Request<'_>,
         from: LogTime,
     ) -> Fit {
-        let others = resource.spec.lanes.iter().filter_map(|(key, settings)| {
-            let quota = *settings.reserve.get(limit.name)?;
-            let lane = self.lane(resource.id, &key.lane().filter(|other| other != request.lane)?);
-            Some(Reserve {
-                quota,
-                counter: lane.and_then(|lane| lane.reserve_in(limit.counter.id)),
-            })
-        });
-        let reserves: SmallVec<[_; 4]> = others.collect();
+        let reserves = self.other_reserves(resource, limit, request.lane);
         let needed = limit.needed(request.load, self.level());
         if reserves.is_empty() || needed == 0 {
             return limit.fit_with(needed, resource.loan(limit, request));
@@ -183,11 +193,16 @@ impl State {
         }
         let rates = resource.limits().filter(|limit| limit.spec.rule.is_rate());
         let request = lease.request_with(seq, load);
-        let limits = rates.map(|limit| self.limit_fit(resource, &limit, request, from));
+        let is_bypass = request.tries_in_outage && resource.run().is_some();
+        let limits = rates.map(|limit| match is_bypass {
+            true => self.configured_fit(resource, &limit, request, from),
+            false => self.limit_fit(resource, &limit, request, from),
+        });
+        let pause = if is_bypass { resource.firm_pause_fit() } else { resource.pause_fit() };
         let lane = self.lane(resource.id, lease.lane());
         let ceilings = lane.map(|lane| {
             resource.ceiling_fit(&resource.parts(lane, from, self.level()), load, true)
         });
-        limits.chain(ceilings).fold(resource.pause_fit(), Ord::max).time()
+        limits.chain(ceilings).fold(pause, Ord::max).time()
     }
 }

@@ -4,7 +4,7 @@
 //! that may wait ten minutes is hopeless. It is not if a held lease has reserved 1,000 or more of the
 //! quota, because its release may refund that.
 //!
-//! The test assumes the best case: no one ahead, the full quota, and every refund. It therefore
+//! The test assumes the best case: no one ahead, the full quota, every refund, and the end of an outage. It therefore
 //! lets some requests wait in vain. The costs of the held leases are kept as sums, so that the test
 //! takes O(limits).
 
@@ -27,14 +27,16 @@ impl State {
         request: Request<'_>,
         deadline: LogTime,
     ) -> bool {
-        if matches!(resource.pause_fit(), Fit::At(resumes) if deadline < resumes) {
+        if matches!(resource.firm_pause_fit(), Fit::At(resumes) if deadline < resumes) {
             return true;
         }
         let held = |lane, limit: &Limit<'_>| {
             resource.live.costs.as_ref().map_or(0, |costs| costs.get(&lane, limit.counter.id))
         };
+        let may_bypass = request.tries_in_outage && resource.run().is_some();
         let may_fit = |limit: &Limit<'_>, refundable| {
-            limit.may_fit_by(limit.needed(request.load, self.level()), refundable, deadline)
+            let needed = limit.needed(request.load, self.level());
+            limit.may_fit_by(needed, refundable, may_bypass, deadline)
         };
         let has_reserve = !resource.spec.lane(request.lane).reserve.is_empty();
         let limits = resource.limits().map(|limit| {

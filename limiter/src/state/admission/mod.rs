@@ -16,12 +16,13 @@
 //! # Invariants
 //!
 //! - A grant charges all limits or none.
-//! - A waiter is overtaken only by a higher priority, by another lane's turn, by a reserve, or by an
-//!   underserved lane that can [`borrow`] the headroom.
+//! - A waiter is overtaken only by a higher priority, by another lane's turn, by a reserve, by an
+//!   underserved lane that can [`borrow`] the headroom, or by a request that may [`bypass`] an outage.
 //! - The next waiter never waits while it fits, unless the entry's work allowance is spent.
 
 pub(crate) mod borrow;
 pub(crate) mod budget;
+pub(crate) mod bypass;
 pub(crate) mod estimate;
 pub(crate) mod fit;
 pub(crate) mod hopeless;
@@ -41,4 +42,5 @@ pub(crate) struct Request<'a> {
     pub lane: &'a LaneName,
     /// The number of its lease, or [`LeaseSeq::NEW`].
     pub seq: LeaseSeq,
+    pub tries_in_outage: bool,
 }

@@ -4,7 +4,7 @@
 //! the resource gets one [`pause`], and [`paces`] cuts the pace of the limit that was most in use.
 //! Later successes raise it again. If the rejections go on at the lower pace, the [`trial`] undoes the
 //! cuts, and they count as [`noise`]. While the provider's headers show free quota, nothing is cut until
-//! [`rests`] have shown a limit.
+//! [`rests`] have shown a limit. The end of an [`outage`] undoes its pause and its cuts.
 //!
 //! # Invariants
 //!
@@ -13,6 +13,7 @@
 
 mod level_5;
 mod noise;
+pub(crate) mod outage;
 pub(crate) mod pacer;
 pub(crate) mod paces;
 pub(crate) mod pause;

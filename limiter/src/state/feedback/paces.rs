@@ -44,6 +44,16 @@ impl ResourceRecord {
         is_metered.then(|| &mut **self.pause.get_or_insert_default().pacer.get_or_insert_default())
     }
 
+    /// Takes a rejected request out of the accepted meters.
+    pub(super) fn reject_charges(&mut self, attempt: Attempt<'_>, now: LogTime) {
+        for limit in self.limits_mut() {
+            let charge = limit.charge_in(attempt.charges);
+            let charge = charge.filter(|charge| charge.epoch == limit.counter.epoch);
+            let cost = charge.map_or(0, |charge| charge.amount);
+            limit.counter.gate.iter_mut().for_each(|gate| gate.reject(cost, attempt.sent_at, now));
+        }
+    }
+
     /// Counts a rejection, and decides what follows from it.
     pub(crate) fn count_rejection(
         &mut self,
@@ -52,12 +62,7 @@ impl ResourceRecord {
         now: LogTime,
     ) -> Verdict {
         let charges = u64::from(!attempt.charges.is_empty());
-        for limit in self.limits_mut() {
-            let charge = limit.charge_in(attempt.charges);
-            let charge = charge.filter(|charge| charge.epoch == limit.counter.epoch);
-            let cost = charge.map_or(0, |charge| charge.amount);
-            limit.counter.gate.iter_mut().for_each(|gate| gate.reject(cost, attempt.sent_at, now));
-        }
+        self.reject_charges(attempt, now);
         let is_probing = self.gates().any(Gate::is_probing);
         // An open limit on requests has an estimate until a header states it. A provider that omits
         // that quota usually has one. An earlier cut of a stated limit casts no doubt on its headers.
@@ -92,7 +97,7 @@ impl ResourceRecord {
         }
     }
 
-    fn estimates(&self) -> Estimates {
+    pub(super) fn estimates(&self) -> Estimates {
         let counters = self.counters.iter();
         counters.filter_map(|it| Some((it.id, it.gate.as_ref()?.estimate()))).collect()
     }
@@ -209,8 +214,8 @@ impl ResourceRecord {
         }
     }
 
-    /// Counts a success, which raises the paces that bind.
-    pub(crate) fn count_success(&mut self, attempt: Attempt<'_>, now: LogTime) {
+    /// Counts a success, which raises the paces that bind. An open quota rises only if it `is_proven`.
+    pub(crate) fn count_success(&mut self, attempt: Attempt<'_>, is_proven: bool, now: LogTime) {
         if let Some(pause) = &mut self.pause {
             pause.end_backoff();
         }
@@ -223,7 +228,8 @@ impl ResourceRecord {
         let doubted = self.take_changed_mix(now);
         for limit in self.limits_mut() {
             let (id, cost) = (limit.counter.id, limit.cost(attempt.load));
-            if let Some(gate) = &mut limit.counter.gate {
+            if let Some(gate) = limit.counter.gate.as_mut().filter(|it| is_proven || !it.is_open())
+            {
                 if doubted.contains(&id) {
                     gate.doubt(now);
                 }

@@ -13,7 +13,9 @@ use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::bill::Bill;
-use crate::state::lease::{Client, Ended, Holding, LeaseRecord, LeaseStage, Progress, Share};
+use crate::state::lease::{
+    Client, Ended, Holding, LeaseRecord, LeaseStage, OutageRole, Progress, Share,
+};
 
 /// The resource id of a lease, which anchors the record's extensions.
 struct Extended {
@@ -23,6 +25,7 @@ struct Extended {
     is_fast: bool,
     bill: Option<Box<Bill>>,
     terms: Option<Box<BillTerms>>,
+    outage: OutageRole,
 }
 stored!(Extended: [] resource [] {
     1: progress since LEVEL_FEEDBACK,
@@ -30,6 +33,7 @@ stored!(Extended: [] resource [] {
     3: is_fast since LEVEL_FAST,
     4: bill since LEVEL_BUDGETS,
     5: terms since LEVEL_EDITS,
+    6: outage since LEVEL_EDITS,
 });
 
 /// The serialized form.
@@ -73,6 +77,7 @@ impl Serialize for LeaseRecord {
                 is_fast: self.is_fast,
                 bill: self.bill.clone(),
                 terms: self.terms.clone(),
+                outage: self.outage,
             },
             resource_name: &self.resource_name,
             request: &self.request,
@@ -162,6 +167,7 @@ impl From<StoredLease> for LeaseRecord {
             is_fast: stored.extended.is_fast,
             bill: stored.extended.bill,
             terms: stored.extended.terms,
+            outage: stored.extended.outage,
             resource_name: stored.resource_name,
             request: stored.request,
             body: stored.body,

@@ -11,7 +11,7 @@ use crate::model::outcome::{
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::admission::estimate::late_after_ms;
-use crate::state::lease::{Holding, LeaseRecord, LeaseStage, Presence};
+use crate::state::lease::{Holding, LeaseRecord, LeaseStage, OutageRole, Presence};
 use crate::state::resource::Resource;
 use crate::state::store::changes::Tracked;
 use crate::state::store::indexes::Retained;
@@ -111,6 +111,12 @@ impl State {
     #[must_use]
     pub fn is_skipped(&self, id: LeaseId) -> bool {
         self.lease_record(id).is_some_and(|lease| lease.client.presence == Presence::Skipped)
+    }
+
+    /// Returns true if a lease was granted in spite of the pace and a pause, because of overloads.
+    #[must_use]
+    pub fn has_bypassed(&self, id: LeaseId) -> bool {
+        self.lease_record(id).is_some_and(|lease| lease.outage == OutageRole::Bypassed)
     }
 
     /// Returns true if an acquire with this request id would be a retry. O(1) on average.

@@ -186,6 +186,7 @@ impl State {
             skipped: live.queue.skipped() as u64,
             deferred: live.deferred.len() as u64,
             paused: record.paused(at),
+            outage_ms: record.outage_ms(at),
             blocks: live.blocks.as_ref().map_or(0, |blocks| blocks.blocks),
             limits: record.limits_with(live).map(|limit| limit.view(at)).collect(),
         })

@@ -120,6 +120,7 @@ impl<'a> Run<'a> {
                 lane: LaneName::new(&format!("t{tenant}")).ok(),
                 alternatives: Vec::new(),
                 terms: None,
+                try_in_outage: false,
             }),
             Step::Release(tenant, lease) => {
                 self.schedule(at_s, Step::Acquire(tenant));

@@ -223,6 +223,7 @@ impl<'a> Trial<'a> {
             wait_ms: core::WaitMs::new(wait_ms).unwrap(),
             alternatives: Default::default(),
             terms: None,
+            try_in_outage: false,
             ..acquire.clone()
         };
         let Reply::Acquired(lease) = self.apply(Command::Acquire(acquire))? else { unreachable!() };

@@ -102,6 +102,7 @@ fn feedback(report: &Report) -> core::Feedback {
         quotas: described.iter().map(|(name, _)| (limit_name(name), quota)).collect(),
         outcome: throttled.or(report.is_ok.map(outcome)),
         retry_after_ms: report.throttled.flatten(),
+        overloaded: false,
         observed: report.observed.iter().map(|(name, left)| (limit_name(name), *left)).collect(),
     }
 }
@@ -440,6 +441,7 @@ fn acquire(source: &Acquire, names: Dimensions) -> core::Acquire {
         lane: source.given_lane().map(|lane| core::LaneName::new(lane).unwrap()),
         alternatives: source.alternatives.iter().map(|name| resource_name(name)).collect(),
         terms: terms(source.terms, names).boxed(),
+        try_in_outage: false,
     }
 }
 

@@ -1,9 +1,9 @@
 //! A state machine with one resource, and a resource definition like those of the presets.
 
 use ratequeue_limiter::{
-    Acquire, Algorithm, Applied, Command, Condition, Cost, FeedbackSpec, Kind, LEVEL_MAX, LaneName,
-    LeaseSpec, LimitDraft, LimitName, Load, LogTime, Metadata, Priority, PutResource, QueueSpec,
-    RequestId, ResourceName, ResourceSpec, State, WaitMs, caps,
+    Acquire, Algorithm, Applied, Command, Condition, Cost, FeedbackSpec, Kind, LEVEL_EDITS,
+    LEVEL_MAX, LaneName, LeaseSpec, LimitDraft, LimitName, Load, LogTime, Metadata, Priority,
+    PutResource, QueueSpec, RequestId, ResourceName, ResourceSpec, State, WaitMs, caps,
 };
 
 use super::seeds::env_number;
@@ -15,6 +15,8 @@ pub const LIMITS: [&str; 2] = ["rpm", "tpm"];
 pub struct Group {
     pub state: State,
     pub now: LogTime,
+    /// False if the clients have a timeout.
+    pub tries_in_outage: bool,
     /// The index of the last log entry.
     index: u64,
 }
@@ -22,14 +24,26 @@ pub struct Group {
 impl Group {
     /// Creates a state at a feature level, with one resource of this definition.
     pub fn with(spec: &ResourceSpec, level: u32) -> Self {
-        let mut group = Self { state: State::at_level(level), now: LogTime(0), index: 0 };
+        let mut group = Self {
+            state: State::at_level(level),
+            now: LogTime(0),
+            tries_in_outage: true,
+            index: 0,
+        };
         let (request, spec, condition) = (group.request_id(), spec.clone(), Condition::Any);
         let put = PutResource { request, resource: resource(), spec, condition, pattern: None };
         group.apply(Command::PutResource(put)).outcomes.remove(0).unwrap();
         group
     }
 
-    pub fn apply(&mut self, command: Command) -> Applied {
+    /// Applies a command. Like a node, it drops the fields that the feature level lacks.
+    pub fn apply(&mut self, mut command: Command) -> Applied {
+        let has_outages = self.state.feature_level() >= LEVEL_EDITS;
+        if let Command::Acquire(acquire) = &mut command {
+            acquire.try_in_outage &= has_outages;
+        } else if let Command::Release(release) = &mut command {
+            release.feedback.overloaded &= has_outages;
+        }
         self.index += 1;
         self.state.apply(self.index, self.now, vec![command])
     }
@@ -61,6 +75,7 @@ impl Group {
             lane: LaneName::new(lane).ok(),
             alternatives: Vec::new(),
             terms: None,
+            try_in_outage: self.tries_in_outage,
         })
     }
 }
@@ -70,7 +85,7 @@ pub fn level() -> u32 {
     env_number("RATEQUEUE_PACE_LEVEL").unwrap_or(LEVEL_MAX)
 }
 
-fn resource() -> ResourceName {
+pub fn resource() -> ResourceName {
     ResourceName::new("api").unwrap()
 }
 

@@ -28,6 +28,7 @@ pub fn release(lease: LeaseId, feedback: &Feedback, definition: &Definition) -> 
     let mut release = Release::new(lease, report.used.map(to_core_load));
     release.counted = report.counted.map(to_core_load);
     release.feedback.outcome = report.outcome.map(Into::into);
+    release.feedback.overloaded = report.overloaded;
     release.feedback.retry_after_ms = report.retry_after_ms;
     for (limit, observation) in feedback.observations(&definition.limits) {
         let quota = ProviderQuota { limit: observation.limit, reset_ms: observation.reset_ms };

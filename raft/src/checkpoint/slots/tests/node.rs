@@ -122,6 +122,7 @@ fn random_commands(index: u64, random: &mut StdRng) -> Vec<Command> {
         lane: None,
         alternatives: Vec::new(),
         terms: None,
+        try_in_outage: false,
     };
 
     vec![if random.random_ratio(1, 3) {
