@@ -280,6 +280,8 @@ def main() -> int:
     atexit.register(provider.terminate)
     account = f"{provider.stdout.readline().strip()}/readme"
     env |= {"OPENAI_BASE_URL": f"{account}/v1", "OPENAI_API_KEY": "test"}
+    for region in ("EU", "US"):
+        env |= {f"{region}_BASE_URL": f"{account}/v1", f"{region}_API_KEY": f"test-{region}"}
     for page in PAGES:
         with tempfile.TemporaryDirectory(prefix="readme-") as scratch:
             where = Path(scratch) / "ratequeue"

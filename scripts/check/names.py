@@ -31,7 +31,7 @@ CITED_PAGE = re.compile(r"(?<![\w/-])(?:\.\./)*(docs/[\w/.-]+\.md)")
 # Names that belong to other software, or to an earlier release.
 EXTERNAL = {
     *("CrashLoopBackOff", "LoadBalancer", "OnDelete", "--previous", "--volumes"),
-    *("GET /v1/models", "previous_response_id", "inference_geo", "--parallel"),
+    *("GET /v1/models", "previous_response_id", "inference_geo", "fallback_on", "--parallel"),
     *("--library", "--schema-mappings"),
     *("PerformanceObserver", "NODE_DEBUG"),
     "remove_member",
