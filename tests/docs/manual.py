@@ -9,7 +9,9 @@ from ratequeue.testing import Node
 
 ROOT = Path(__file__).parents[2]
 SETUP_LINE = re.compile(r"^(make |python3 -m venv |\. venv/|pip install |(export )?PATH=).*\n", re.MULTILINE)
-PROVIDER_URL = re.compile(r"https://api\.(openai\.com|groq\.com/openai|github\.com|example\.com)|http://127\.0\.0\.1:8000")
+PROVIDER_URL = re.compile(
+    r"https://api\.(openai\.com|groq\.com/openai|github\.com|example\.com)|http://127\.0\.0\.1:8000"
+)
 CLUSTER_SECTION = re.compile(r"^```sh\nmake cluster.*?(?=^## |\Z)", re.MULTILINE | re.DOTALL)
 OUTPUT_KINDS = ("text", "json")
 

@@ -40,5 +40,5 @@ def test_a_batch_outlasts_an_outage_only_with_its_timeout(example, account, shel
 
     account.reset(**outage)
     program.text = program.text.replace(', timeout="10m"', "")
-    with pytest.raises(readme.Wrong, match="anthropic.OverloadedError"):
+    with pytest.raises(readme.Wrong, match="OverloadedError"):
         shell.run(program)
