@@ -38,9 +38,12 @@ class Variant(NamedTuple):
     def name(self):
         return "-".join(map(str, self))
 
+    @property
+    def baseline(self):
+        return Variant(self.framework, self.status, "without")
+
 
 STATUSES = (529, 503)
-BASELINES = [Variant(framework, status, "without") for framework in LANGUAGES for status in STATUSES]
 LIMITED = [
     *itertools.starmap(Variant, itertools.product(LANGUAGES, STATUSES, ["install"], ["open", "quotas"])),
     *itertools.starmap(Variant, itertools.product(["langchain"], STATUSES, ["proxy"], ["open", "quotas"])),
@@ -68,12 +71,14 @@ def prepare(variant, stack, node, client, mock):
 
 
 @pytest.fixture(scope="module")
-def played(shared_node, mock):
+def played(request, shared_node, mock):
     """Returns the chats of a variant, and the number of requests that its failing provider has received."""
 
     @functools.cache
     def play(framework):
-        variants = [each for each in BASELINES + LIMITED if each.framework == framework]
+        tests = [item for item in request.session.items if item.module is request.module]
+        limited = [each for test in tests if (each := test.callspec.params["variant"]).framework == framework]
+        variants = [*{each.baseline for each in limited}, *limited]
         with contextlib.ExitStack() as stack:
             client = stack.enter_context(ratequeue.Client(shared_node.url))
             described, accounts = zip(*(prepare(each, stack, shared_node, client, mock) for each in variants))
@@ -94,9 +99,9 @@ def answered(chats):
 @pytest.mark.parametrize("variant", LIMITED, ids=lambda variant: variant.name)
 def test_95_percent_of_the_chats_reach_the_fallback_in_time(variant, played, shared_node):
     chats, sent = played(variant)
-    usual, _ = played(Variant(variant.framework, variant.status, "without"))
+    usual, _ = played(variant.baseline)
     baseline = answered(usual)
-    assert len(baseline) == CHATS, usual
+    assert len(baseline) == CHATS, {chat["answer"] for chat in usual}
     usual_s, seconds = statistics.median(baseline), answered(chats)
     bound_s = usual_s + (ATTEMPTS * TIMEOUT_S if variant.client == "timeout" else ADDED_S)
     in_time = sum(each <= bound_s for each in seconds)
