@@ -11,7 +11,7 @@ import { currentScope, overridden, type Scope } from "./options.js";
 import { checkTemplate, fill, needs, uses } from "./placeholders.js";
 import { runPlain } from "./plain.js";
 import { Choice, runPool } from "./pool.js";
-import { type Body, NO_BODY, readBody, readForm } from "./providers/body.js";
+import { type Body, isForm, NO_BODY, readBody, readForm } from "./providers/body.js";
 import { BILLING, detect, detectForTokens, type Provider, providerNamed } from "./providers/profile.js";
 import { Endpoint } from "./providers/request.js";
 import { withUsage } from "./providers/stream-usage.js";
@@ -127,7 +127,7 @@ export class LimitedRequest {
       endpoint.hasWorkInBody ||
       (cost ?? listeners) !== undefined;
     const type = this.#headers.get("content-type") ?? "";
-    if (needsModel && !mayHavePrompt && /^multipart\//i.test(type) && !(init.body instanceof FormData)) {
+    if (needsModel && !mayHavePrompt && /^multipart\//i.test(type) && !isForm(init.body)) {
       this.#body = await readForm(requestIn(input), init, this.#headers);
     } else if (mayHavePrompt || needsModel || typeof load === "function") {
       const encoding = this.#headers.get("content-encoding") ?? "";

@@ -82,6 +82,11 @@ export async function track<T>(url: string, marks: Marks, send: () => Promise<T>
   }
 }
 
+/** Tracks a request from here on, in a context that has lost it. */
+export function retrack(request: { url: string; readonly marks: Marks | undefined }): void {
+  state.tracked.enterWith(request);
+}
+
 export function sendMarked<Input, Result>(
   send: (input: Input, init: RequestInit) => Result,
   input: Input,

@@ -9,7 +9,7 @@ import { sendPastProxy } from "./proxies.js";
 import { isRedirect, redirected } from "./redirects.js";
 import type { Settings } from "./settings.js";
 import type { RequestOptions } from "./types.js";
-import { admit } from "./undici/index.js";
+import { admit, restoringMarks } from "./undici/index.js";
 
 /** The arguments of `fetch`. */
 export interface Outgoing {
@@ -96,8 +96,9 @@ export class Sender {
 /** Calls the next function, such that the layers below it find the request's marks. */
 export function passOn(next: Fetch, { input, init, url }: Outgoing, given: Marks): Promise<Response> {
   return admit(url, given, (marks) => {
-    const start = () => sendMarked(next, input, init, marks);
-    return mayReachLayer(next, input) ? track(url.href, marks, start) : start();
+    if (!mayReachLayer(next, input)) return sendMarked(next, input, init, marks);
+    const wrapper = (_: unknown, marked: RequestInit) => next(input, restoringMarks(marked, url.href, marks));
+    return track(url.href, marks, () => sendMarked(wrapper, input, init, marks));
   });
 }
 

@@ -5,8 +5,10 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import type { ServerResponse } from "node:http";
+import { createServer, type ServerResponse } from "node:http";
 import { createRequire } from "node:module";
+import { type AddressInfo, createConnection } from "node:net";
+import { pipeline } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -296,4 +298,93 @@ test("it also fails while limited requests are running", async (t) => {
   for (const response of held) json(response);
   await Promise.all(running);
   assert.equal(provider.requests.length, 3);
+});
+
+test("requests that are aborted while they wait for a connection cause no other request to fail", async (t) => {
+  const { rq, warnings } = connect(t, node.url);
+  await rq.resources.put("aborted", { limits: { calls } });
+  const held: ServerResponse[] = [];
+  let isHeld = true;
+  const url = await serve(t, (_, response) => {
+    response.setHeader("connection", "close");
+    if (isHeld) held.push(response);
+    else response.end("sent");
+  });
+  using _ = rq.install({ [url]: "aborted" });
+  const { agent, dispatches } = countingAgent(t, { connections: 4 });
+  const abort = new AbortController();
+  const send = async (count: number, signal: AbortSignal | null = null) => {
+    const expected = dispatches.callCount() + count;
+    const sent = Array.from({ length: count }, () => read(fetch(url, { ...through(agent), signal })));
+    const all = Promise.allSettled(sent);
+    await until(() => dispatches.callCount() === expected);
+    return { all };
+  };
+  await send(4);
+  await until(() => held.length === 4);
+  const [aborted, kept] = [await send(3, abort.signal), await send(1)];
+  abort.abort();
+  await aborted.all;
+  isHeld = false;
+  for (const response of held) response.end();
+  assert.deepEqual([await kept.all, warnings], [[{ status: "fulfilled", value: "sent" }], []]);
+});
+
+test("a redirect passes a forward proxy's tunnel", async (t) => {
+  const { url, leases, warnings } = await setUp(t);
+  const proxy = createServer().on("connect", (_, socket) => {
+    socket.write("HTTP/1.1 200 OK\r\n\r\n");
+    pipeline(socket, createConnection(Number(new URL(url).port), "127.0.0.1"), socket, () => {});
+  });
+  await once(proxy.listen(0, "127.0.0.1"), "listening");
+  const uri = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+  const agent = new undici.ProxyAgent({ uri, proxyTunnel: true });
+  t.after(() => agent.destroy().then(() => proxy.close()));
+  setGlobal(t, agent);
+  assert.deepEqual([await read(fetch(`${url}/redirect`)), await leases(), warnings], ["/target", 1, []]);
+});
+
+test("a request's dispatcher that is built on the global one retries and redirects under one lease", async (t) => {
+  const { rq } = connect(t, node.url);
+  await rq.resources.put("retried", ONE_AT_A_TIME);
+  let requests = 0;
+  const url = await serve(t, (_, response) =>
+    response.writeHead([500, 307, 200][requests++ % 3] ?? 0, { location: "/" }).end("sent"),
+  );
+  using _ = rq.install({ [url]: "retried" }, { timeoutMs: 2000 });
+  const [global, retry] = [undici.getGlobalDispatcher(), { minTimeout: 1 }];
+  const agents = [new undici.RetryAgent(global, retry), global.compose(undici.interceptors.retry(retry))];
+  for (const agent of agents) assert.equal(await read(fetch(url, through(agent))), "sent");
+  assert.deepEqual([(await usedWhenIdle(rq, "retried")).calls, requests], [2, 6]);
+});
+
+test("a wrapper that sends from a queue bills each request once, to its own tenant", async (t) => {
+  const { rq, name, url, provider, spent } = await openShop(t, node.url);
+  const held: ServerResponse[] = [];
+  provider.respond = (response) => held.push(response);
+  const queue: (() => void)[] = [];
+  const timer = setInterval(() => queue.shift()?.(), 1);
+  t.after(() => clearInterval(timer));
+  const queued: Fetch = (...request) =>
+    new Promise((resolve) => queue.push(() => resolve(original(...request))));
+  using _ = rq.install({ [url]: name }, { lane: "hooli" });
+
+  const limited = read(rq.fetch(name, { lane: "acme", fetch: queued })(url + CHAT, post()));
+  await until(() => held.length === 1);
+  const earlier = read(queued(url + CHAT, post()));
+  await until(() => held.length === 2);
+  for (const response of held) json(response);
+  await Promise.all([limited, earlier]);
+  assert.deepEqual([await spent("acme"), await spent("hooli")], [ONE_CALL, ONE_CALL]);
+});
+
+test("the model is found in a form of the undici package", async (t) => {
+  const { rq } = connect(t, node.url);
+  await rq.resources.put("form/m", ONE_AT_A_TIME);
+  const url = await serve(t, async (request, response) => response.end(await buffer(request)));
+  using _ = rq.install({ [url]: "form/{model}" });
+  const body = new undici.FormData();
+  body.set("model", "m");
+  assert.match(await (await undici.request(url, { method: "POST", body })).body.text(), /name="model"/);
+  assert.equal((await usedWhenIdle(rq, "form/m")).calls, 1);
 });

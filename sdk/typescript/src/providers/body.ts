@@ -41,7 +41,7 @@ export async function readBody(
   encoding: string,
 ): Promise<Body> {
   const { body } = init;
-  if (body instanceof FormData) {
+  if (isForm(body)) {
     const model = body.get("model");
     const formBytes = [...body.values()].reduce((sum, value) => sum + (sizeOf(value) ?? 0), 0);
     return { ...NO_BODY, formModel: typeof model === "string" ? model : undefined, formBytes };
@@ -103,6 +103,11 @@ function sizeOf(body: unknown): number | undefined {
   if (body instanceof Blob) return body.size;
   const isBytes = typeof body === "string" || body instanceof ArrayBuffer || ArrayBuffer.isView(body);
   return isBytes ? Buffer.byteLength(body as string | ArrayBuffer) : undefined;
+}
+
+/** The `undici` package and `node-fetch` have their own classes. */
+export function isForm(body: unknown): body is FormData {
+  return Object.prototype.toString.call(body) === "[object FormData]" && Symbol.iterator in (body as object);
 }
 
 /** Returns true if the body can be read only once. */

@@ -55,35 +55,52 @@ export function startGuard(find: Find): () => void {
   };
 }
 
+/** Returns true if a permit is open, and none of its requests is running or has succeeded. */
+export function isFree(permit: Permit): boolean {
+  const last = permit.request;
+  return permits.has(permit) && (!last || last.aborted || unsuccessful.has(last));
+}
+
 function check(request: UndiciRequest, find: Find): void {
+  const url = targetOf(request);
+  if (!url) return;
   const own = activeMarks()?.permit;
   if (own) {
     own.request = request;
     return;
   }
-  const url = targetOf(request);
-  const onEscape = url && find(url)?.onEscape;
+  const onEscape = find(url)?.onEscape;
   if (!onEscape) return;
   const { origin } = new URL(url);
-  if (claimPermit(request, origin)) return;
-
-  restoreHook();
-  const error = new ConfigurationError(
-    `install cannot limit a request to ${origin}, because it has its own undici dispatcher and does not use the ` +
-      "installed fetch. Create its client after install, pass it rq.fetch, or exempt the URL with null.",
-  );
-  onEscape(error.message);
-  // undici calls one of these before it writes anything, and fails the request if that throws.
-  const refuse = () => {
+  beforeWrite(request, () => {
+    if (claimPermit(request, origin)) return;
+    restoreHook();
+    const error = new ConfigurationError(
+      `install cannot limit a request to ${origin}, because it has its own undici dispatcher and does not use the ` +
+        "installed fetch. Create its client after install, pass it rq.fetch, or exempt the URL with null.",
+    );
+    onEscape(error.message);
     throw error;
-  };
-  Object.assign(request, { onConnect: refuse, onRequestStart: refuse });
+  });
+}
+
+/**
+ * Calls `callback` when the request has a connection, and fails the request if that throws. Only then does undici
+ * learn of an abort during the wait. Such a request has no permit any more, and must not take that of another.
+ */
+function beforeWrite(request: UndiciRequest, callback: () => void): void {
+  const name = "onRequestStart" in request ? "onRequestStart" : "onConnect";
+  const start = Reflect.get(request, name);
+  Reflect.set(request, name, (...given: unknown[]) => {
+    Reflect.deleteProperty(request, name);
+    Reflect.apply(start, request, given);
+    if (!request.aborted) callback();
+  });
 }
 
 function claimPermit(request: UndiciRequest, origin: string): boolean {
   for (const permit of permits) {
-    const last = permit.request;
-    if (last ? !last.aborted && !unsuccessful.has(last) : permit.origin !== origin) continue;
+    if (!isFree(permit) || (!permit.request && permit.origin !== origin)) continue;
     permit.request = request;
     return true;
   }

@@ -13,7 +13,7 @@ import type { Dispatcher, DispatchOptions, Handler } from "./types.js";
 const SLOTS = [1, 2].map((version) => Symbol.for(`undici.globalDispatcher.${version}`));
 const ORIGIN = Symbol.for("undici.globalOrigin.1");
 /** The methods that send through `this.dispatch`. Any other may use private fields, which a `Proxy` lacks. */
-const SENDING = new Set<unknown>(["constructor", "request", "stream", "pipeline", "compose"]);
+const SENDING = new Set<unknown>(["constructor", "request", "stream", "pipeline"]);
 
 type Intercept = (dispatcher: Dispatcher, options: DispatchOptions, handler: Handler) => boolean;
 
@@ -77,11 +77,14 @@ function removeHook(): void {
 }
 
 function hookOf(dispatcher: Dispatcher): Dispatcher {
-  // A dispatcher that the program has built on a former hook has its own hook, and one of the two is enough.
-  const dispatch: Dispatcher["dispatch"] = (options, handler) =>
-    state.intercept && SLOTS.some((slot) => slots[slot] === hook)
+  const dispatch: Dispatcher["dispatch"] = (options, handler) => {
+    // A layer sends through a dispatcher that is built on this hook. A new hook takes over, and misses the retries.
+    if (state.isSuspended && state.hooks.get(dispatcher) === hook) state.hooks.delete(dispatcher);
+    // A global dispatcher that the program has built on a former hook has its own hook, and one of the two is enough.
+    return state.intercept && SLOTS.some((slot) => slots[slot] === hook)
       ? state.intercept(dispatcher, options, handler)
       : dispatcher.dispatch(options, handler);
+  };
   const hook: Dispatcher = new Proxy(dispatcher, {
     get(target, name) {
       if (name === "dispatch") return dispatch;

@@ -9,9 +9,9 @@
 
 import process from "node:process";
 import type { Fetch } from "../fetch.js";
-import { activeMarks, type Marks } from "../marks.js";
+import { activeMarks, type Marks, retrack } from "../marks.js";
 import { IS_WORKERD } from "../workerd.js";
-import { startGuard, whileOpen } from "./guard.js";
+import { isFree, startGuard, whileOpen } from "./guard.js";
 import { isHooked, startHook, withoutHook } from "./hook.js";
 import { relay } from "./relay.js";
 import { type Find, targetOf } from "./types.js";
@@ -44,4 +44,24 @@ export function admit(url: URL, marks: Marks, send: (marks: Marks) => Promise<Re
   if (!isHooked()) return send(marks);
   const permit = marks.permit ?? { origin: url.origin };
   return whileOpen(permit, () => withoutHook(() => send({ ...marks, permit })));
+}
+
+/**
+ * Returns `init`, which now restores its marks when `fetch` reads it. A wrapper with a queue makes that call in the
+ * context of another request, where the hook would take a second lease, for another tenant.
+ */
+export function restoringMarks(init: RequestInit, url: string, marks: Marks): RequestInit {
+  const { permit } = marks;
+  if (!permit || "window" in init) return init;
+  // The queue's context may also start requests that no layer has seen.
+  const request = {
+    url,
+    get marks() {
+      return isFree(permit) ? marks : undefined;
+    },
+  };
+  // `fetch` reads every standard field, and wrappers have no use for this one.
+  return Object.defineProperty(init, "window", {
+    get: () => void (activeMarks()?.permit === permit || retrack(request)),
+  });
 }
