@@ -77,6 +77,20 @@ def test_a_request_is_unchanged_and_its_callbacks_run(off, background, monkeypat
     assert len(caplog.messages) == 1
 
 
+def test_a_request_without_a_lease_is_unchanged_too(off):
+    http = httpx.Client(transport=httpx.MockTransport(lambda it: httpx.Response(200, json=dict(it.headers))))
+    for client in (None, ratequeue.Client()):
+        wrapped = ratequeue.wrap(http, "openai/{model}", client=client, lane="acme")
+        assert wrapped.get("http://api.test/v1/models").json() == http.get("http://api.test/v1/models").json()
+
+
+def test_the_files_of_credentials_need_not_exist(off, monkeypatch, tmp_path):
+    monkeypatch.setenv("RATEQUEUE_API_KEY", f"@{tmp_path}/key")
+    monkeypatch.setenv("RATEQUEUE_CA", f"{tmp_path}/ca.crt")
+    with ratequeue.acquire("r") as lease:
+        assert lease.resource == "r"
+
+
 def test_a_pool_uses_its_first_member(off):
     http = httpx2.Client(transport=httpx2.MockTransport(lambda it: httpx2.Response(200, json={"id": it.url.host})))
     members = {host: openai.OpenAI(api_key="k", base_url=f"http://{host}", http_client=http) for host in ("a", "b")}

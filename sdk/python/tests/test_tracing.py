@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 PROGRAM = """
-import sys, httpx, ratequeue
+import pickle, sys, httpx, ratequeue
 
 ratequeue.install({"https://api.test": "r"})
 http = httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200)))
@@ -23,7 +23,9 @@ provider.add_span_processor(SimpleSpanProcessor(spans))
 trace.set_tracer_provider(provider)
 with provider.get_tracer("app").start_as_current_span("chat"):
     http.get("https://api.test")
-ratequeue.Client(tracer=trace.NoOpTracer()).acquire("r").open().release()
+untraced = ratequeue.Client(tracer=trace.NoOpTracer())
+for client in (untraced, pickle.loads(pickle.dumps(untraced))):
+    client.acquire("r").open().release()
 wait, chat = spans.get_finished_spans()
 print(wait.name, wait.attributes["ratequeue.resource"], wait.parent == chat.context)
 """

@@ -11,7 +11,6 @@ from typing import Any, Callable, Literal, Optional, Union
 
 import httpx
 
-from .. import otel
 from .._version import __version__
 from ..errors import ConfigurationError
 from .credentials import ApiKey, Trust
@@ -71,10 +70,7 @@ class Settings:
 
     def __getstate__(self) -> dict[str, Any]:
         # A tracer belongs to its process. The copy uses the global tracer provider of the process that loads it.
-        return {**vars(self), "tracer": self.tracer is not None}
-
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update(state, tracer=otel.tracer() if state["tracer"] else None)
+        return vars(self) if type(self.tracer).__name__ == "NoOpTracer" else {**vars(self), "tracer": None}
 
 
 def settings(
@@ -108,7 +104,9 @@ def settings(
     else:
         trust = Trust(None, verify)
 
-    if api_key is None:
+    if found == (OFF,):
+        api_key = None  # The machine that runs a program's tests need not have the key's file.
+    elif api_key is None:
         api_key = variable("RATEQUEUE_API_KEY")
     if proxy is not None:
         try:
@@ -121,6 +119,11 @@ def settings(
         raise ConfigurationError(f"background_release is {background_release!r}: expected True or False")
     on_unavailable = check_on_unavailable(on_unavailable)
     return Settings(found, ApiKey(api_key), retry_timeout, on_unavailable, trust, tracer, proxy, background_release)
+
+
+def names_off(base_url: Urls) -> bool:
+    """Returns True if a client with this argument is switched off."""
+    return [part.lower() for part in split_urls(base_url or variable("RATEQUEUE_URL") or "")] == [OFF]
 
 
 def split_urls(base_url: Union[str, Sequence[str]]) -> tuple[str, ...]:

@@ -44,7 +44,10 @@ class Changes(NamedTuple):
 
 
 class Outgoing:
-    """One request at one layer. ``found`` has the ``RateQueue-`` headers among its ``headers``."""
+    """One request at one layer. ``found`` has the ``RateQueue-`` headers among its ``headers``.
+
+    ``is_off`` stands in for that property of the attempt, if the request has none.
+    """
 
     def __init__(
         self,
@@ -54,7 +57,9 @@ class Outgoing:
         found: Mapping[str, str],
         terms: Terms,
         attempt: Optional[Attempt],
+        is_off: bool = False,
     ) -> None:
+        self._is_off = is_off
         self._policy = policy
         self._url = url
         self._headers = headers
@@ -91,7 +96,7 @@ class Outgoing:
         return proxies.WITHHELD in self._headers
 
     def _marker(self, is_repeatable: bool) -> dict[str, str]:
-        if self.attempt is not None and self.attempt.is_off:
+        if self._is_off if self.attempt is None else self.attempt.is_off:
             return {}
         withholds = self._is_marked or (is_repeatable and proxies.may_be_proxy(self._url) and self._could_name_tenant)
         return {proxies.WITHHELD: "1"} if withholds else {}

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 from .. import _limited
 from .._core.names import example_of, has_model, needs_model, with_lane
+from .._core.settings import names_off
 from .._core.wire import check_load, check_name
 from .._cost import Cost
 from .._providers import bedrock, profiles
@@ -147,7 +148,8 @@ class Policy:
         template = self._template(original, for_tokens or request)
         terms = self._terms(original, url, found, is_limited=template is not None)
         if template is None:
-            return Outgoing(self.key, url, original.headers, found, terms, None)
+            is_off = names_off(self._address[0]) if self._client is None else self._client._core.settings.is_off
+            return Outgoing(self.key, url, original.headers, found, terms, None, is_off)
         load = None if self._load is None else _limited.load_of(self._load, (original,), {})
         attempt = Attempt(request, with_lane(template, terms.options["lane"]), load, terms, for_tokens=for_tokens)
         attempt.is_undetected = is_undetected and load is None
