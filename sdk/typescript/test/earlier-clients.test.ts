@@ -382,6 +382,7 @@ test("the model is found in a form of the undici package", async (t) => {
   const { rq } = connect(t, node.url);
   await rq.resources.put("form/m", ONE_AT_A_TIME);
   const url = await serve(t, async (request, response) => response.end(await buffer(request)));
+  setGlobal(t, countingAgent(t).agent);
   using _ = rq.install({ [url]: "form/{model}" });
   const body = new undici.FormData();
   body.set("model", "m");
