@@ -34,6 +34,7 @@ EXTERNAL = {
     *("GET /v1/models", "previous_response_id", "inference_geo", "fallback_on", "--parallel"),
     *("--library", "--schema-mappings"),
     *("PerformanceObserver", "NODE_DEBUG"),
+    *("AnthropicRateLimitError", "ModelRateLimitError"),
     "remove_member",
 }
 
