@@ -23,7 +23,7 @@ const OUTCOMES_LISTED_MAX: usize = 12;
 /// The maximum number of reports that `sync` applies before it fails.
 const REPORTS_MAX: usize = 5;
 /// The expected number of scripts, so that a missing script fails the test.
-const SCRIPTS: usize = 385;
+const SCRIPTS: usize = 389;
 
 /// The runner of one script.
 struct Script {

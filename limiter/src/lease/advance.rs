@@ -140,7 +140,9 @@ impl State {
                 }
                 break;
             }
-            if bypasser.is_some() && self.has_healthier(resource, &lease.places()) {
+            if bypasser.is_some()
+                && self.has_healthier(resource, &lease.places(), Some(lease), entry.now)
+            {
                 self.avoid(seq, id)?;
                 steps -= 1;
                 continue;

@@ -64,9 +64,9 @@ impl State {
 
         self.note_outcome(lease.number(), feedback.outcome)?;
         self.follow_limits(entry.now, lease.number(), feedback)?;
-        let is_bypass = feedback.overloaded && self.apply_overload(entry.now, lease.number())?;
+        let is_forgiven = feedback.overloaded && self.apply_overload(entry.now, lease.number())?;
         match feedback.outcome {
-            Some(WorkOutcome::Throttled) if !is_bypass => {
+            Some(WorkOutcome::Throttled) if !is_forgiven => {
                 self.apply_rejection(entry, lease, feedback)?;
             }
             Some(outcome @ (WorkOutcome::Throttled | WorkOutcome::Failed)) => {
@@ -259,21 +259,24 @@ impl State {
         Ok(())
     }
 
-    /// Counts an overload. Returns true if the lease has bypassed the queue, so that nothing else follows.
+    /// Counts an overload. Returns true if nothing else follows, because the lease has bypassed the queue, or
+    /// the provider has recovered since.
     fn apply_overload(&mut self, now: LogTime, seq: LeaseSeq) -> Result<bool, InvariantViolation> {
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let record = changes.edit(lease.resource.key(), &mut resource.record);
-        let is_bypass = lease.outage == OutageRole::Bypassed;
-        // A bypass that reports after the end of its run must not begin another.
-        if !is_bypass || record.run().is_some() {
-            record.count_overload(seq, attempt_of(lease).sent_at, now);
+        let sent_at = attempt_of(lease).sent_at;
+        let is_forgiven =
+            lease.outage == OutageRole::Bypassed || record.has_recovered_since(sent_at);
+        // A report after the end of its run must not begin another.
+        if !is_forgiven || record.run().is_some() {
+            record.count_overload(seq, sent_at, now);
         }
-        if is_bypass {
+        if is_forgiven {
             record.forgive_bypass(attempt_of(lease), now);
             let progress = changes.edit(seq.key(), lease).progress.get_or_insert_default();
             progress.throttled = Some((now, None));
         }
-        Ok(is_bypass)
+        Ok(is_forgiven)
     }
 
     /// Applies a `throttled` report, which pauses the resource and may cut its pace.

@@ -63,7 +63,11 @@ impl ResourceRecord {
             && (before.limits != self.spec.limits || before.feedback != feedback)
         {
             self.pause.iter_mut().for_each(|pause| pause.pacer = None);
-            self.keep_cuts();
+            let unchanged = self.limits().filter(|limit| {
+                before.feedback == feedback && before.limits.get(limit.name) == Some(limit.spec)
+            });
+            let unchanged: Vec<_> = unchanged.map(|limit| limit.counter.id).collect();
+            self.keep_cuts(&unchanged);
         }
         is_tightened
     }

@@ -17,6 +17,7 @@ use crate::state::State;
 use crate::state::admission::Request;
 use crate::state::feedback::outage::Health;
 use crate::state::feedback::pause::fit_after;
+use crate::state::lease::LeaseRecord;
 use crate::state::resource::{Resource, ResourceRecord, ResourceRef};
 
 impl ResourceRecord {
@@ -87,14 +88,24 @@ impl State {
         request.tries_in_outage
             && resource.run().is_some()
             && resource.triers().next().is_none_or(|(first, _)| request.priority < first)
-            && !self.has_healthier(&resource, members)
+            && !self.has_healthier(&resource, members, None, now)
             && self.bypass_fit(resource, request, now).is_by(now)
     }
 
-    /// Returns true if the provider of one of some resources is less likely to be down.
-    pub(crate) fn has_healthier(&self, resource: &Resource, members: &[ResourceId]) -> bool {
-        let mut members = members.iter().filter_map(|id| self.records.resources.get(*id));
-        members.any(|member| member.health() < resource.health())
+    /// Returns true if the provider of one of some resources is less likely to be down. Those that an
+    /// operator has paused do not count, and neither do those that a waiter has avoided.
+    pub(crate) fn has_healthier(
+        &self,
+        resource: &Resource,
+        members: &[ResourceId],
+        waiter: Option<&LeaseRecord>,
+        now: LogTime,
+    ) -> bool {
+        members.iter().filter_map(|id| self.records.resources.get(*id)).any(|member| {
+            member.health() < resource.health()
+                && member.pause.as_ref().is_none_or(|pause| pause.manual_until <= now)
+                && waiter.is_none_or(|waiter| waiter.tries_in(&member.name))
+        })
     }
 
     /// The waiters that may be the next to bypass the queue, in order, and the time at which each fits.

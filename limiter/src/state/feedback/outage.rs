@@ -10,11 +10,11 @@
 //! the success of a request from before the run proves nothing.
 //!
 //! A pause or a slow pace would withhold the witnesses. So from a second after the first overload, requests
-//! may bypass them as *probes*: one at first, and two for each that is rejected.
+//! may bypass them as *probes*: one at first, two for each that is rejected, and one more whenever those hang.
 //!
 //! # Invariants
 //!
-//! - Without an overload in the last [`QUIET_MS`], an outage admits only one probe at a time.
+//! - Without an overload in the last [`QUIET_MS`], an outage admits at most one probe a second.
 //! - The overload of a request that has bypassed the queue changes neither a pause nor a pace.
 
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,8 @@ pub(crate) struct Overloads {
     /// The part of the throttled pause that other rejections have caused.
     pub limited: Backoff,
     pub run: Option<Run>,
+    /// The end of the last outage. The overloads of earlier requests are outdated.
+    pub ended: LogTime,
 }
 
 /// Overloads that no later request has followed with a success.
@@ -55,6 +57,7 @@ pub(crate) struct Run {
     /// The witnesses that were rejected.
     rejected: usize,
     probes_from: LogTime,
+    last_grant: LogTime,
     /// The time from which new witnesses are needed, because one of the present ones is probably a success.
     replace_at: Option<LogTime>,
     /// `Some` in an outage: the time until which it is beyond doubt.
@@ -78,6 +81,7 @@ impl Run {
             pending: Vec::new(),
             rejected: 0,
             probes_from: now.after_ms(PATIENCE_MS),
+            last_grant: now,
             replace_at: None,
             certain_until: None,
         }
@@ -100,10 +104,13 @@ impl Run {
         if self.pending.len() <= self.rejected && self.needs_witness() {
             return Fit::At(self.probes_from);
         }
-        self.replace_at.map_or(Fit::OnRelease, |at| Fit::At(at.after_ms(PATIENCE_MS)))
+        let silence_ms = if self.needs_witness() { PATIENCE_MS } else { QUIET_MS };
+        let next = self.last_grant.after_ms(silence_ms).max(self.probes_from);
+        Fit::At(self.replace_at.map_or(next, |at| at.after_ms(PATIENCE_MS).min(next)))
     }
 
     pub fn count_grant(&mut self, seq: LeaseSeq, now: LogTime) {
+        self.last_grant = now;
         if let Some(at) = self.replace_at.filter(|at| *at <= now) {
             self.since = now;
             self.dismiss_witnesses(at.after_ms(PATIENCE_MS));
@@ -179,11 +186,18 @@ impl ResourceRecord {
         self.pause.get_or_insert_default().open_overloads().run = Some(run);
     }
 
-    /// Makes the present paces those that the end of an outage restores.
-    pub(crate) fn keep_cuts(&mut self) {
-        let estimates = self.estimates();
+    /// Returns true if an outage has ended since a request was sent.
+    pub(crate) fn has_recovered_since(&self, sent_at: LogTime) -> bool {
+        let overloads = self.pause.as_ref().and_then(|pause| pause.overloads.as_ref());
+        overloads.is_some_and(|overloads| sent_at < overloads.ended)
+    }
+
+    /// Makes the present paces those that the end of an outage restores, except for some counters.
+    pub(crate) fn keep_cuts(&mut self, except: &[u32]) {
+        let present = self.estimates().into_iter().filter(|(id, _)| !except.contains(id));
         if let Some(run) = self.run_mut() {
-            run.estimates = estimates;
+            run.estimates.retain(|(id, _)| except.contains(id));
+            run.estimates.extend(present);
         }
     }
 
@@ -193,7 +207,7 @@ impl ResourceRecord {
         if !run.forget(seq) && attempt.sent_at <= run.since {
             // Under noise, a run can go on for long. Its cuts so far have not come from an outage.
             if !run.is_outage() && attempt.sent_at > run.began {
-                self.keep_cuts();
+                self.keep_cuts(&[]);
             }
             return;
         }

@@ -55,7 +55,8 @@ impl PauseState {
     /// The state of the overloads, which the first of them creates.
     pub fn open_overloads(&mut self) -> &mut Overloads {
         let limited = self.limited();
-        self.overloads.get_or_insert_with(|| Box::new(Overloads { limited, run: None }))
+        self.overloads
+            .get_or_insert_with(|| Box::new(Overloads { limited, run: None, ended: LogTime(0) }))
     }
 
     /// The pause in effect at `now`, if any.
@@ -82,6 +83,7 @@ impl PauseState {
     /// Lifts the pause that overloads have caused, and forgets the reactions to them.
     pub fn end_outage(&mut self, now: LogTime) {
         self.end_backoff();
+        self.open_overloads().ended = now;
         self.throttled_until = self.throttled_until.min(self.limited().until.max(now));
         self.pacer = None;
         if self.until() <= now {
