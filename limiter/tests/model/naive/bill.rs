@@ -147,6 +147,10 @@ impl Bill {
         report.is_unused && (!self.is_extended || report.is_extended && self.reports.is_empty())
     }
 
+    pub fn is_reported(&self) -> bool {
+        self.reported.is_some()
+    }
+
     /// Returns true if the usage rows count this lease as an estimate.
     pub fn is_estimated(&self, level: u32) -> bool {
         match (level, &self.split) {

@@ -143,8 +143,18 @@ impl Model {
         };
         bill.settle(acquire);
         if bill.has_ended {
+            let is_reported = bill.is_reported();
             self.covered_cases.push("counted at its settle");
-            self.count_lease(lease);
+            // Until then the permit has kept no items, so a stated spend is an estimate as a whole.
+            let mut row = Row { items: Items::default(), ..self.row_of(lease) };
+            if row.estimated > 0 || !is_reported {
+                (row.estimated, row.estimated_spend) = (1, row.usage.spend.unwrap_or(0));
+            }
+            self.count(
+                lease,
+                &row,
+                if row.estimated > 0 { "load counted" } else { "usage counted" },
+            );
         }
     }
 
