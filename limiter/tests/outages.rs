@@ -139,7 +139,6 @@ fn history(seed: u64) -> usize {
 
 #[test]
 fn bypasses_keep_the_invariants_and_survive_a_restart() {
-    let seeds = std::env::var("RATEQUEUE_OUTAGE_SEEDS").map_or(8, |it| it.parse().unwrap());
-    let bypasses: usize = (0..seeds).map(history).sum();
+    let bypasses: usize = (0..8).map(history).sum();
     assert!(bypasses >= 40, "only {bypasses} bypasses");
 }
