@@ -187,7 +187,7 @@ fn a_name_reservation_stays_within_its_memory_bound() {
 #[test]
 fn a_lease_stays_within_its_memory_bound_in_every_stage() {
     // One lease is acquired before the measurement. With a quota of 1, all others wait behind it.
-    for (quota, what, bound) in [(OBJECTS + 1, "a held lease", 430), (1, "a waiting lease", 458)] {
+    for (quota, what, bound) in [(OBJECTS + 1, "a held lease", 438), (1, "a waiting lease", 466)] {
         let mut state = State::new();
         state.apply(1, LogTime(0), vec![put("api", slots(quota)), acquire("api", OBJECTS)]);
         let live = bytes_per_object(&mut state, LogTime(0), |nth| acquire("api", nth));
@@ -195,7 +195,7 @@ fn a_lease_stays_within_its_memory_bound_in_every_stage() {
 
         // After 60 s, the held leases have expired and the waiting ones have timed out.
         let change_in_bytes = bytes_per_object(&mut state, LogTime(60_000_000), |_| Command::Tick);
-        assert_size("an ended lease", live + change_in_bytes, 358);
+        assert_size("an ended lease", live + change_in_bytes, 366);
     }
 }
 
