@@ -18,4 +18,5 @@ pub(crate) mod pacer;
 pub(crate) mod paces;
 pub(crate) mod pause;
 mod rests;
+mod run;
 mod trial;

@@ -9,8 +9,8 @@ use crate::model::feedback::{Feedback, PauseCause, PauseView};
 use crate::model::level::{LEVEL_EDITS, LEVEL_PACE};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
-use crate::state::feedback::outage::Overloads;
 use crate::state::feedback::pacer::Pacer;
+use crate::state::feedback::run::Run;
 
 /// The end of a pause that lasts until a resume.
 pub(crate) const INDEFINITE: LogTime = LogTime(u64::MAX);
@@ -33,6 +33,16 @@ stored!(PauseState: [] backoff_ms [throttled_until, manual_until, reason, is_act
     1: pacer since LEVEL_PACE,
     2: overloads since LEVEL_EDITS,
 });
+
+/// The state of a resource that has had an overload.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Overloads {
+    /// The part of the throttled pause that other rejections have caused.
+    pub limited: Backoff,
+    pub run: Option<Run>,
+    /// The end of the last outage. The overloads of earlier requests are outdated.
+    pub ended: LogTime,
+}
 
 impl PauseState {
     pub fn until(&self) -> LogTime {
