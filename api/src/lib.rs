@@ -33,6 +33,7 @@ mod money;
 pub mod name;
 mod number;
 pub mod object;
+pub mod overview;
 pub mod path;
 mod quota;
 pub mod resource;
@@ -51,7 +52,10 @@ struct Manual;
 pub use acquire::AcquireRequest;
 pub use config::{Limit, Resource, ResourcePatch};
 pub use error::{ErrorCode, Problem};
-pub use feedback::{ExtendRequest, Pause, PauseRequest, ReleaseRequest, RequestOutcome};
+pub use feedback::{
+    ExtendRequest, Pause, PauseCondition, PauseRequest, ReleaseRequest, RequestOutcome,
+    ResumeRequest,
+};
 pub use lease::{Lease, LeaseState, Load, Released};
 pub use quota::LimitStatus;
 pub use resource::{List, Queue};

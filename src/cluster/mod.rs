@@ -36,6 +36,7 @@ pub use crate::node::global_voters;
 pub use address::advertise as advertise_address;
 pub use admit::admit;
 pub use restore::own_status as restore_status;
+pub use survey::response_timeout;
 
 use crate::node::{Member, Node};
 use book::AddressBook;

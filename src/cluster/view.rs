@@ -17,6 +17,7 @@ use crate::auth::keyring::unix_ms;
 use crate::node::peer_calls::{PeerAnswer, PeerCall, PeerError};
 use crate::node::{Member, Node};
 use crate::telemetry::metrics::open_files;
+use crate::telemetry::overload;
 
 /// Returns this node's view of the cluster.
 pub async fn of(node: &Node) -> ClusterView {
@@ -195,7 +196,9 @@ pub fn health(node: &Node) -> HealthView {
     let all = node.member().into_iter().flat_map(|it| it.regions.health.all(node.options.id));
     let items = all.map(|(id, vitals)| {
         let sync_us = u64::try_from(vitals.latest_sync.as_micros()).unwrap_or(u64::MAX);
-        NodeHealth::new(id, sync_us, vitals.problems)
+        let mut health = NodeHealth::new(id, sync_us, vitals.problems);
+        health.overloaded = vitals.notices.iter().any(|notice| notice.kind == overload::NOTICE);
+        health
     });
     items.collect()
 }

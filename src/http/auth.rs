@@ -85,6 +85,7 @@ pub const ROUTES: &[(&str, &str, Needs)] = &[
     ("DELETE", "/v1/templates/{name}", Needs::Template(Action::Resources)),
     ("GET", "/v1/templates/{name}/stats", Needs::Template(Action::Read)),
     ("GET", "/v1/stats", Needs::Filtered(Action::Read)),
+    ("GET", "/v1/overview", Needs::Filtered(Action::Read)),
     ("GET", "/v1/usage", Needs::Usage),
     ("DELETE", "/v1/usage", Needs::Cluster),
     ("GET", "/v1/events", Needs::Filtered(Action::Read)),

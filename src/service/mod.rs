@@ -17,11 +17,13 @@ mod edit;
 pub mod error;
 mod events;
 mod fast;
+mod first;
 mod health;
 mod keys;
 mod leases;
 mod level_9;
 mod lists;
+mod overview;
 mod peers;
 mod put;
 pub mod relay;
@@ -54,6 +56,7 @@ pub use leases::{
     LeaseCursor, LeasePage, LeaseQuery, ListState, ListedLease, ReleaseItem, Updated,
 };
 pub use lists::{Page, PageQuery, ResourceQuery};
+pub use overview::{OverviewQuery, OverviewSort, OverviewState};
 pub use peers::{ApiHandler, peer_handler};
 pub use router::Attempt;
 pub use stats::{ResourceStatus, SeriesQuery, SeriesReport};

@@ -286,6 +286,13 @@ async fn lists_series_and_events_show_only_readable_resources() {
     assert!(visible["resources"].get("b1").is_none(), "{visible}");
     // The total is empty, because it would include resources that the key may not read.
     assert!(visible["total"]["held"].as_array().unwrap().iter().all(Value::is_null), "{visible}");
+    let overview = reader.get("/v1/overview").await;
+    assert!(
+        overview.text.contains("\"a1\"") && !overview.text.contains("b1\""),
+        "{}",
+        overview.text
+    );
+    assert_eq!(overview.body["placements"]["local"]["held"], 1);
     reader.get("/v1/events?resource=b1").await.problem(403, "forbidden");
 }
 

@@ -27,6 +27,7 @@ mod mistakes;
 mod money;
 mod notices;
 mod openapi;
+mod overview;
 mod pace_stats;
 mod pools;
 mod preset_burst;

@@ -38,6 +38,9 @@ pub struct NodeHealth {
     pub sync_us: u64,
     /// Empty for a healthy node.
     pub problems: Vec<HealthProblem>,
+    /// New acquires wait for their turn at this node.
+    #[serde(default, skip_serializing_if = "crate::object::is_default")]
+    pub overloaded: bool,
 }
 
 /// A lasting problem of a running node.
@@ -60,7 +63,7 @@ impl FromIterator<NodeHealth> for HealthView {
 impl NodeHealth {
     /// Creates a report.
     pub fn new(node: u64, sync_us: u64, problems: Vec<HealthProblem>) -> Self {
-        Self { node, sync_us, problems }
+        Self { node, sync_us, problems, overloaded: false }
     }
 }
 

@@ -10,6 +10,7 @@ mod edit;
 pub mod events;
 pub mod keys;
 pub mod leases;
+pub mod overview;
 pub mod resources;
 pub mod stats;
 pub mod template_stats;

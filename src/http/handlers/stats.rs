@@ -132,7 +132,7 @@ fn quota_warning(resource: &core::ResourceName, limit: &core::LimitUsage) -> Opt
     ))
 }
 
-fn wire_head(head: &core::QueueHead, group: &str) -> QueueHead {
+pub(super) fn wire_head(head: &core::QueueHead, group: &str) -> QueueHead {
     let ceilings = head.ceilings.iter().map(convert::lanes::ceiling);
     QueueHead {
         id: format!("{group}.{}", head.lease),

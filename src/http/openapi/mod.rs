@@ -11,8 +11,8 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::handlers::{
-    acquire, batch, cluster, daily, dashboard, delete_usage, events, keys, leases, resources,
-    stats, template_stats, templates, usage,
+    acquire, batch, cluster, daily, dashboard, delete_usage, events, keys, leases, overview,
+    resources, stats, template_stats, templates, usage,
 };
 use crate::service::Service;
 
@@ -53,6 +53,7 @@ pub fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(leases::list))
         .routes(routes!(stats::stats))
         .routes(routes!(stats::series))
+        .routes(routes!(overview::get))
         .routes(routes!(daily::list, delete_usage::delete))
         .routes(routes!(events::events))
         .routes(routes!(leases::get))

@@ -11,6 +11,7 @@ use super::activity::{Activity, Counts, RECENT_S, Tally};
 use super::gaps::Gaps;
 use super::history::History;
 use super::lanes::GrantedIn;
+use super::minute::{Minute, Troubles};
 use super::pinned::Pinned;
 use super::usage::Used;
 use crate::telemetry::fast::FastCounts;
@@ -48,6 +49,8 @@ pub(super) struct Activities {
     total: Activity,
     /// Some resource may have recent activity.
     pub(super) has_recent: bool,
+    /// Counts from before this second were lost through a restart or an eviction.
+    pub(super) lost_until: u64,
     /// The second of the last cleanup.
     pruned_s: u64,
 }
@@ -183,7 +186,30 @@ impl Activities {
     pub(super) fn busy(&mut self, name: &ResourceName, second: u64) {
         if let Some(activity) = self.by_resource.get_mut(name) {
             activity.busy.add(second);
+            activity.minute.last_event = Some(second);
         }
+    }
+
+    /// Records, for both resources, that a budget rejected a request.
+    pub(super) fn note_rejection(&mut self, name: &ResourceName, budget: &str, second: u64) {
+        let Ok(budget) = ResourceName::new(budget) else { return };
+        if let Some(activity) = self.by_resource.get_mut(&budget) {
+            activity.minute.rejected_for = Some((second, name.clone()));
+        }
+        if let Some(activity) = self.by_resource.get_mut(name) {
+            activity.minute.rejected_by = Some((second, budget));
+        }
+    }
+
+    pub(super) fn last_minute(&self, second: u64) -> Vec<(ResourceName, Minute)> {
+        let all = self.by_resource.iter();
+        all.filter_map(|(name, it)| it.last_minute(second).map(|minute| (name.clone(), minute)))
+            .collect()
+    }
+
+    /// Returns the second from which no count is missing.
+    pub(super) fn complete_from(&self) -> u64 {
+        self.lost_until.max(self.gaps.complete_from())
     }
 
     /// Starts tracking a resource. `template` is the `match` of its template if it is an instance.
@@ -208,9 +234,14 @@ impl Activities {
         }
         if let Some(cut) = self.cut(RESOURCES_MAX, RESOURCES_MAX / 2, second, |_| true) {
             self.by_resource.retain(|name, activity| {
-                activity.listed
+                let is_kept = activity.listed
                     || self.history.contains(name)
-                    || is_before(name, activity, second, &cut)
+                    || is_before(name, activity, second, &cut);
+                let has_counts = |it: Minute| it.granted > 0 || it.troubles != Troubles::default();
+                if !is_kept && activity.last_minute(second).is_some_and(has_counts) {
+                    self.lost_until = second + 1;
+                }
+                is_kept
             });
         }
         let listed = template.is_none() && self.listed < LISTED_MAX;

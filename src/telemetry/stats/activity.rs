@@ -8,13 +8,14 @@ use ratequeue_limiter::{GrantPath, LaneName, NamePattern};
 use super::corrected::Corrected;
 use super::histogram::Histogram;
 use super::lanes::{ByLane, GrantedIn, Grants};
+use super::minute::{Minute, MinuteLog};
 use super::over_budget::OverBudget;
 use super::usage::UsedByLane;
 use super::windows::Windows;
 use crate::telemetry::fast::FastCounts;
 
 /// The window for rates and percentiles, in seconds.
-pub(super) const RECENT_S: u64 = 10;
+pub const RECENT_S: u64 = 10;
 /// Half-life of the activity score, in seconds.
 const BUSY_HALVED_S: u64 = 60;
 /// The score of one event, which decays to zero after ten half-lives.
@@ -138,6 +139,7 @@ pub(super) struct Activity {
     /// The `match` of the template under which the metrics count an instance that is not pinned.
     pub(super) template: Option<NamePattern>,
     pub(super) windows: Windows,
+    pub(super) minute: MinuteLog,
     /// The last [`RECENT_S`] seconds, keyed by seconds since the start.
     seconds: VecDeque<(u64, Second)>,
 }
@@ -222,7 +224,9 @@ impl Activity {
     /// Drops the seconds that are no longer recent.
     fn prune_before(&mut self, second: u64) {
         while self.seconds.front().is_some_and(|(at, _)| at + RECENT_S <= second) {
-            self.seconds.pop_front();
+            if let Some((at, happened)) = self.seconds.pop_front() {
+                self.minute.keep(at, &happened);
+            }
         }
     }
 
@@ -232,6 +236,16 @@ impl Activity {
         self.seconds.shrink_to_fit();
         self.windows.prune(second * 1_000);
         !self.seconds.is_empty()
+    }
+
+    /// Returns the last minute, if it had an event.
+    pub(super) fn last_minute(&self, second: u64) -> Option<Minute> {
+        let minute = self.minute.sum(&self.seconds, second)?;
+        let recent = self.seconds.iter().filter(|(at, _)| at + RECENT_S > second);
+        Some(Minute {
+            granted: recent.map(|(_, happened)| happened.counts.granted).sum(),
+            ..minute
+        })
     }
 
     pub(super) fn recent(&self, second: u64) -> Recent {

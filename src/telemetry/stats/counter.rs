@@ -127,6 +127,9 @@ impl Stats {
             for event in events.iter().filter(is_listed) {
                 self.count(activities, event, second, is_counted);
                 activities.count_buckets(&event.resource, &event.buckets, at_ms);
+                if let Some(budget) = event.kind.rejecting_budget() {
+                    activities.note_rejection(&event.resource, budget, second);
+                }
                 let named =
                     |lane| GrantedIn::Named(lane, specs.get(&event.resource).map(Arc::as_ref));
                 let lane = event.lane.as_ref().map_or(GrantedIn::Default, named);

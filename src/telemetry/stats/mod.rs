@@ -9,6 +9,7 @@ mod gaps;
 mod histogram;
 mod history;
 mod lanes;
+mod minute;
 mod over_budget;
 mod pinned;
 mod sampler;
@@ -28,11 +29,12 @@ use tokio::sync::Notify;
 use crate::telemetry::fast::FastCounters;
 use activities::Activities;
 pub use activities::{LISTED_FACTOR, LISTED_MAX};
-pub use activity::{Counts, Recent, Tally, ratio, shown};
+pub use activity::{Counts, RECENT_S, Recent, Tally, ratio, shown};
 pub use corrected::Units;
 use gaps::Times;
 pub use history::{HistorySaver, RangeQuery, SortBy, Tier};
 pub use lanes::Grants;
+pub use minute::Minute;
 pub use pinned::{Pinned, TooManyPinned};
 
 /// Number of resources that are read under one lock of the state.

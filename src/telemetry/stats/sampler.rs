@@ -21,10 +21,14 @@ impl Stats {
     /// Samples the usage of these groups' resources every second. Runs forever.
     pub async fn sample(&self, groups @ [region, global]: [&Group; 2]) {
         self.skip_to_now(groups);
-        if !is_alone(groups) {
-            for group in groups.into_iter().filter(|group| !group.is_new()) {
-                self.of(group.name(), |activities| activities.gaps.miss_events(self.times()));
-            }
+        let has_peers = !is_alone(groups);
+        for group in groups.into_iter().filter(|group| !group.is_new()) {
+            self.of(group.name(), |activities| {
+                activities.lost_until = self.second() + 1;
+                if has_peers {
+                    activities.gaps.miss_events(self.times());
+                }
+            });
         }
         let sampling = async {
             loop {

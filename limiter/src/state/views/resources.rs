@@ -144,6 +144,27 @@ impl State {
         (views.collect(), last.map(|(name, _)| (*name).clone()))
     }
 
+    /// Examines up to `max` records from the number `from` on. Returns all but the idle instances,
+    /// including templates, and the number to continue from. Its time does not depend on the number
+    /// of packed instances.
+    #[must_use]
+    pub fn resources_unless_idle(&self, from: u64, max: usize) -> (Vec<ResourceView>, Option<u64>) {
+        let table = &self.records.resources;
+        let mut ids = std::iter::successors(table.first_from(from.into()), |id| {
+            table.first_from(id.0.checked_add(1)?.into())
+        });
+        let view = |id| {
+            let record = table.get(id)?;
+            let is_idle = record.instance().is_some_and(|instance| instance.eviction.is_some());
+            // Deleted resources and copies have no entry in the index.
+            if is_idle || self.find_resource(&record.name) != Some(id) {
+                return None;
+            }
+            Some(self.current(id)?.view(self.now()))
+        };
+        (ids.by_ref().take(max).filter_map(view).collect(), ids.next().map(u64::from))
+    }
+
     /// The lease counts of up to `max` resources after the name `after`, in name order. O(log n)
     /// each.
     #[must_use]

@@ -93,6 +93,11 @@ impl Gaps {
         self.is_behind() || second < self.gap_until
     }
 
+    /// Returns the second from which no event is missing.
+    pub fn complete_from(&self) -> u64 {
+        self.gap_until
+    }
+
     pub fn is_behind(&self) -> bool {
         self.current_from.is_none()
     }

@@ -167,6 +167,28 @@ impl Stats {
         shown.collect()
     }
 
+    /// Returns the queue depths and the grants of a resource's last seconds, if it has a series.
+    pub fn trend(&self, group: &str, name: &ResourceName, seconds: u64) -> [Vec<Option<u64>>; 2] {
+        let end = self.sampled_s();
+        let numbers = end.saturating_sub(seconds)..end;
+        let chunks = self.of(group, |group| {
+            Some(copy(group.history.series.get(name)?, Tier::SECONDS, &numbers))
+        });
+        let Some(chunks) = chunks else { return Default::default() };
+        [Column::QueueDepth, Column::Granted].map(|column| {
+            let mut values: Vec<_> = numbers.clone().map(|_| None).collect();
+            for chunk in &chunks {
+                chunk.for_each_value(column, |run, value| {
+                    let offsets = run.filter_map(|number| number.checked_sub(numbers.start));
+                    for at in offsets.filter_map(|offset| usize::try_from(offset).ok()) {
+                        values.get_mut(at).into_iter().for_each(|slot| *slot = Some(value));
+                    }
+                });
+            }
+            values
+        })
+    }
+
     /// Returns the total of these groups. It has the gaps of the first group that is in use, so that
     /// the zeros of an unused group do not fill them.
     pub fn total(&self, groups: &[&str], query: &RangeQuery, end: u64) -> ResourceSeries {
