@@ -132,6 +132,10 @@ error_codes! {
     PlacementMismatch => "placement-mismatch", 422, false, true, "Placement mismatch";
     /// A change would discard usage or a pause, and does not have `discard_usage=true`.
     UsageWouldBeLost => "usage-would-be-lost", 409, false, true, "Usage would be lost";
+    /// A release has `if_waiting`, and the lease is held or has ended.
+    LeaseNotWaiting => "lease-not-waiting", 409, false, true, "Lease not waiting";
+    /// The resource has a manual pause other than the one in `if_pause`.
+    PauseConflict => "pause-conflict", 409, false, true, "Pause conflict";
 }
 
 /// Begins an entry of [`Problem::violated`] that names an earmarked limit.

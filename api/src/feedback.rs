@@ -136,6 +136,10 @@ macro_rules! with_feedback {
                 /// This lease is refunded to those, and has a spend of 0.
                 #[serde(default, skip_serializing_if = "Option::is_none")]
                 pub paid: Option<Vec<String>>,
+                /// True to cancel the lease only while it waits. A lease that has been granted is
+                /// left unchanged, and the response is 409 `lease-not-waiting`.
+                #[serde(default, skip_serializing_if = "object::is_default")]
+                pub if_waiting: bool,
             }
         }
     };
@@ -221,6 +225,7 @@ impl ReleaseItem {
             spend,
             estimated_spend,
             paid,
+            if_waiting,
             used,
             outcome,
             overloaded,
@@ -239,6 +244,7 @@ impl ReleaseItem {
             spend,
             estimated_spend,
             paid,
+            if_waiting,
             used,
             outcome,
             overloaded,
@@ -262,6 +268,7 @@ impl ReleaseItem {
             spend,
             estimated_spend,
             paid,
+            if_waiting,
             used,
             outcome,
             overloaded,
@@ -281,6 +288,7 @@ impl ReleaseItem {
                 spend,
                 estimated_spend,
                 paid,
+                if_waiting,
                 used,
                 outcome,
                 overloaded,
@@ -325,6 +333,38 @@ pub struct PauseRequest {
     /// A note for operators, shown with the pause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The `paused` field that the client last read, or `{}` if there was none. The request fails if the
+    /// resource now has another manual pause.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
+    pub if_pause: Option<PauseCondition>,
+}
+
+/// Resumes a resource.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct ResumeRequest {
+    /// The `paused` field that the client last read, or `{}` if there was none. The request fails if the
+    /// resource now has another manual pause.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
+    pub if_pause: Option<PauseCondition>,
+}
+
+/// A pause as a client has read it. Two manual pauses are the same if their reasons are equal, and both
+/// or neither have an end.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct PauseCondition {
+    /// Any value means that the pause has an end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remaining_ms: Option<u64>,
+    /// The note that was given with the pause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Any value other than `manual` means that there was no manual pause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
 }
 
 /// An active pause.

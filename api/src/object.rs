@@ -64,6 +64,13 @@ pub(crate) fn object<'de, D: Deserializer<'de>, T: Deserialize<'de>>(d: D) -> Re
     Object::deserialize(d).map(|Object(value)| value)
 }
 
+/// Reads a field that is an object or `null`.
+pub(crate) fn optional<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    d: D,
+) -> Result<Option<T>, D::Error> {
+    patched(d).map(Option::flatten)
+}
+
 /// Reads a field of a merge patch, which is an object or `null` when present.
 pub(crate) fn patched<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     d: D,

@@ -51,8 +51,8 @@ pub use model::budget_entry::BudgetEntry;
 pub use model::calendar::{BeginPeriod, Calendar, CalendarPeriod};
 pub use model::command::{
     Acquire, Basis, Call, Cancel, ChangeKey, ClaimName, Command, DeleteResource, Detach, Extend,
-    FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource, Pause, PutClaimed, PutResource,
-    Reattach, Recharge, Release, Resume, SetUsage, UnclaimName, Withdraw,
+    FenceClaims, IfPause, Keepalive, KeyChange, NO_CALL, PatchResource, Pause, PauseChange,
+    PutClaimed, PutResource, Reattach, Recharge, Release, Resume, SetUsage, UnclaimName, Withdraw,
 };
 pub use model::condition::{BudgetScope, Condition};
 pub use model::copies::{
@@ -72,7 +72,8 @@ pub use model::event::{
     UsageChange,
 };
 pub use model::feedback::{
-    Feedback, FeedbackSpec, PaceCause, PauseCause, PauseView, ProviderQuota, WorkOutcome,
+    Feedback, FeedbackSpec, ManualPause, PaceCause, PauseCause, PauseView, ProviderQuota,
+    WorkOutcome,
 };
 pub use model::lane::{LaneAmounts, LaneSpec, LaneUsage};
 pub use model::lease_id::{BadLeaseId, LeaseId};

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use goldenscript::ArgumentConsumer;
 use ratequeue_limiter::{
     Acquire, Adopt, Applied, Call, Cancel, Command, Detach, End, Extend, Keepalive, LEVEL_MAX,
-    LaneUsage, LeaseId, LogTime, Outcome, Phase, Reattach, Recharge, Refusal, Release, Reply,
-    RequestId, ResourceName, ResourceView, SyncBlocks, Withdraw,
+    LaneUsage, LeaseId, LogTime, Outcome, PauseChange, Phase, Reattach, Recharge, Refusal, Release,
+    Reply, RequestId, ResourceName, ResourceView, SyncBlocks, Withdraw,
 };
 
 use crate::language::fast::{self, Holders, ReportArgs};
@@ -23,7 +23,7 @@ const OUTCOMES_LISTED_MAX: usize = 12;
 /// The maximum number of reports that `sync` applies before it fails.
 const REPORTS_MAX: usize = 5;
 /// The expected number of scripts, so that a missing script fails the test.
-const SCRIPTS: usize = 389;
+const SCRIPTS: usize = 391;
 
 /// The runner of one script.
 struct Script {
@@ -202,6 +202,7 @@ impl Script {
                         counted_window_ms: args.lookup_parse("counted_window_ms")?,
                         details: language::billing::details(args)?,
                         basis: language::billing::basis(args)?,
+                        if_waiting: args.lookup_parse("if_waiting")?.unwrap_or_default(),
                     }),
                 )
             }
@@ -441,11 +442,15 @@ fn resource_command(
         }
         "pause" => {
             let pause = language::pause(args, serial)?;
-            (format!("pause {}", pause.resource), Command::Pause(pause))
+            let subject = format!("pause {}", pause.resource);
+            let conditional = language::if_pause(args, PauseChange::Pause(pause.clone()));
+            (subject, conditional.unwrap_or(Command::Pause(pause)))
         }
         "resume" => {
             let resume = language::resume(args, serial)?;
-            (format!("resume {}", resume.resource), Command::Resume(resume))
+            let subject = format!("resume {}", resume.resource);
+            let conditional = language::if_pause(args, PauseChange::Resume(resume.clone()));
+            (subject, conditional.unwrap_or(Command::Resume(resume)))
         }
         "set_usage" => {
             let set = language::set_usage(args, serial)?;

@@ -83,6 +83,9 @@ pub struct Release {
     /// The work never started: refund the lease and bill nothing, unless it was extended
     #[arg(long, conflicts_with_all = ["used", "billed", "spend", "estimated"])]
     unused: bool,
+    /// Cancel a lease only if it is still waiting; fail, and change nothing, if it has been granted
+    #[arg(long, conflicts_with_all = ["used", "billed", "spend", "estimated", "unused"])]
+    if_waiting: bool,
     #[command(flatten)]
     server: Server,
 }
@@ -155,7 +158,9 @@ impl Release {
         report.estimated = self.estimated.then_some(true);
         let mut failures = Failures::default();
         for id in &self.ids {
-            let result = if self.unused {
+            let result = if self.if_waiting {
+                client.release_if_waiting(id).await
+            } else if self.unused {
                 client.abandon(id).await
             } else {
                 client.release_with(id, &report).await

@@ -312,6 +312,17 @@ impl From<Refusal> for Failure {
             Refusal::LeaseNotHeld(state) => {
                 Self::with_state(ErrorCode::LeaseNotHeld, *state, "The lease is not held.")
             }
+            Refusal::LeaseNotWaiting(state) => {
+                let detail = match state == &LeaseState::Held {
+                    true => "This lease has been granted, so it was not cancelled.",
+                    false => "This lease has already ended.",
+                };
+                Self::with_state(ErrorCode::LeaseNotWaiting, *state, detail)
+            }
+            Refusal::PauseConflict => Self::new(
+                ErrorCode::PauseConflict,
+                "The resource was paused in the meantime, and that pause was left unchanged.",
+            ),
             Refusal::LeaseEnded(state) => Self::with_state(
                 ErrorCode::LeaseEnded,
                 *state,

@@ -61,6 +61,48 @@ async fn a_pause_queues_waiters_and_rejects_the_rest_until_it_is_resumed() {
 }
 
 #[tokio::test]
+async fn if_pause_protects_a_manual_pause_that_the_client_has_not_read() {
+    let node = node_with(concurrency(5)).await;
+    let client = &node.client;
+    // A provider's pause comes and goes, and is no conflict.
+    let lease = client.granted("r", json!({})).await;
+    client
+        .release_with(&lease, json!({"outcome": "throttled", "retry_after_ms": 60_000}))
+        .await
+        .is(200);
+    let throttled = client.stats("r").await["paused"].clone();
+    let first = json!({"reason": "unpaid", "if_pause": {}});
+    let paused =
+        client.post_idempotent(PAUSE, "p", first.clone()).await.is(200).body["paused"].clone();
+    client.post_idempotent(PAUSE, "p", first).await.is(200);
+
+    let timed = json!({"cause": "manual", "reason": "unpaid", "remaining_ms": 1});
+    for seen in [json!({}), throttled, json!({"cause": "manual"}), timed] {
+        client
+            .post(PAUSE, json!({"for_ms": 1, "if_pause": seen}))
+            .await
+            .problem(409, "pause-conflict");
+        client.post(RESUME, json!({"if_pause": seen})).await.problem(409, "pause-conflict");
+    }
+    assert_eq!(client.stats("r").await["paused"], paused);
+
+    client.post(PAUSE, json!({"for_ms": HOUR_MS, "if_pause": paused})).await.is(200);
+    let seen = client.stats("r").await["paused"].clone();
+    // The second resume finds no pause, which is no conflict either.
+    for _attempt in 0..2 {
+        assert!(
+            client
+                .post(RESUME, json!({"if_pause": seen}))
+                .await
+                .is(200)
+                .body
+                .get("paused")
+                .is_none()
+        );
+    }
+}
+
+#[tokio::test]
 async fn bad_pauses_and_reports_are_rejected_with_their_cause() {
     let node =
         node_with(json!({"slots": concurrency(1)["slots"], "tpm": rate(9, 1000)["tpm"]})).await;
@@ -69,6 +111,8 @@ async fn bad_pauses_and_reports_are_rejected_with_their_cause() {
         (json!({"for_ms": 0}), "for_ms"),
         (json!({"reason": "x".repeat(257)}), "reason"),
         (json!({"until": 1}), "until"),
+        (json!({"if_pause": false}), "if_pause"),
+        (json!({"if_pause": {"until": 1}}), "until"),
     ] {
         client.post(PAUSE, body).await.problem(400, "bad-request").assert_detail(&[expected]);
     }

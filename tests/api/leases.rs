@@ -284,6 +284,33 @@ async fn extend_needs_a_held_lease() {
 }
 
 #[tokio::test]
+async fn a_release_with_if_waiting_ends_only_a_waiter() {
+    let node = node_with(concurrency(1)).await;
+    let client = &node.client;
+    let first = client.granted("r", json!({})).await;
+    let second = client.waiting("r", json!({})).await;
+    let third = client.waiting("r", json!({})).await;
+    let cancel = json!({"if_waiting": true});
+    for _attempt in 0..2 {
+        let cancelled = client.release_with(&third, cancel.clone()).await;
+        assert_eq!(cancelled.is(200).str("state"), "cancelled");
+    }
+
+    client.release(&first.id()).await.is(200);
+    let granted = client.release_with(&second, cancel.clone()).await;
+    assert_eq!(granted.problem(409, "lease-not-waiting").str("state"), "held");
+    let batch = json!({"items": [{"id": second.id(), "if_waiting": true}]});
+    assert_eq!(
+        client.post("/v1/release:batch", batch).await.body["items"][0]["code"],
+        "lease-not-waiting"
+    );
+    assert_eq!(client.lease(&second.id()).await.str("state"), "held");
+    let ended = client.release_with(&first, cancel).await;
+    assert_eq!(ended.problem(409, "lease-not-waiting").str("state"), "released");
+    client.release_with(&second, json!({"if_waiting": false})).await.is(200);
+}
+
+#[tokio::test]
 async fn lists_held_and_waiting_leases_in_order() {
     let node = node_with(concurrency(2)).await;
     let client = &node.client;

@@ -77,8 +77,10 @@ async fn leases_are_listed_shown_and_released() {
 
     let stdout = assert_exit(&run_cli(client, &["lease", "get", &first]).await, 0);
     assert_eq!(rows(&stdout)[1][..3], [&first, "r", "held"], "{stdout}");
+    assert_exit(&run_cli(client, &["lease", "release", "--if-waiting", &first]).await, 1);
+    assert_eq!(client.stats("r").await["held"], 1);
     assert_eq!(
-        assert_exit(&run_cli(client, &["lease", "release", &second]).await, 0),
+        assert_exit(&run_cli(client, &["lease", "release", "--if-waiting", &second]).await, 0),
         format!("{second}: cancelled\n")
     );
     assert_eq!(

@@ -47,6 +47,8 @@ pub struct Report {
     pub(super) unused: bool,
     /// With `unused`: this client may have extended the lease.
     pub(super) extended: bool,
+    /// True if only a waiting lease may end.
+    pub(super) if_waiting: bool,
     /// The result of the work.
     pub outcome: Option<Outcome>,
     /// With a throttled or failed outcome: true if the provider responded with 503 or 529.
@@ -88,6 +90,7 @@ impl Serialize for Report {
             unused: self.unused.then_some(true),
             extended: (self.unused && self.extended).then_some(true),
             estimated: self.estimated,
+            if_waiting: self.if_waiting,
         };
         options.serialize(serializer)
     }
@@ -266,6 +269,12 @@ impl Client {
     /// charge.
     pub async fn abandon(&self, lease: &str) -> Result<Released, ClientError> {
         self.release_with(lease, &Report { unused: true, ..Report::default() }).await
+    }
+
+    /// Cancels a lease while it waits. Fails with [`ErrorCode::LeaseNotWaiting`], and changes nothing, if
+    /// it has been granted.
+    pub async fn release_if_waiting(&self, lease: &str) -> Result<Released, ClientError> {
+        self.release_with(lease, &Report { if_waiting: true, ..Report::default() }).await
     }
 
     pub(super) async fn release_within(

@@ -77,7 +77,7 @@ impl Client {
         reason: Option<&str>,
     ) -> Result<ResourceView, ClientError> {
         let for_ms = duration.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-        let request = PauseRequest { for_ms, reason: reason.map(str::to_owned) };
+        let request = PauseRequest { for_ms, reason: reason.map(str::to_owned), if_pause: None };
         self.call(Method::POST, &resource_path(name, "/pause"), Some(&request)).await
     }
 

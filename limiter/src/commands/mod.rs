@@ -8,6 +8,7 @@ pub(crate) mod change;
 pub(crate) mod copies;
 mod edit;
 pub(crate) mod names;
+mod pause;
 pub(crate) mod raise;
 pub(crate) mod recall;
 mod rejoin;
@@ -23,7 +24,7 @@ mod withdraw;
 pub(crate) mod write_off;
 
 use crate::caps;
-use crate::model::command::{Call, Command, NO_CALL};
+use crate::model::command::{Call, Command, IfPause, NO_CALL, PauseChange};
 use crate::model::event::Event;
 use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::time::LogTime;
@@ -114,8 +115,10 @@ impl State {
             Command::Reattach(attend) => self.reattach(entry, attend),
             Command::Detach(detach) => self.detach(entry, &detach),
             Command::ChangeKey(change) => self.change_key(entry, change),
-            Command::Pause(pause) => self.pause(entry, pause),
-            Command::Resume(resume) => self.resume(entry, resume),
+            Command::Pause(pause) => self.change_pause(entry, PauseChange::Pause(pause), |_| true),
+            Command::Resume(resume) => {
+                self.change_pause(entry, PauseChange::Resume(resume), |_| true)
+            }
             Command::Cancel(cancel) => self.cancel(entry, &cancel),
             Command::Recharge(recharge) => self.recharge(entry, recharge),
             Command::BeginPeriod(begin) => Ok(self.begin_period(entry, &begin)),
@@ -130,6 +133,10 @@ impl State {
             Command::RecordRestore(restore) => Ok(self.record_restore(*restore)),
             Command::Edit(edit) => self.edit(entry, &edit),
             Command::Withdraw(withdraw) => self.withdraw_acquire(entry, *withdraw),
+            Command::IfPause(command) => {
+                let IfPause { seen, change } = *command;
+                self.change_pause(entry, change, |pause| seen.as_ref() == Some(pause))
+            }
         }
     }
 }

@@ -15,6 +15,9 @@ impl State {
         let (Release { lease, feedback, .. }, report) = (release, UsageReport::from(release));
         self.with_lease(entry, *lease, |state, entry, id| {
             let record = state.records.lease(lease.number())?;
+            if release.if_waiting {
+                require_waiting(&record.stage)?;
+            }
             match &record.stage {
                 LeaseStage::Waiting { .. } => {
                     Ok(state.release_live(entry, lease.number(), UsageReport::default())?)
@@ -118,5 +121,15 @@ fn require_held(stage: &LeaseStage) -> Result<(), Refusal> {
         LeaseStage::Waiting { .. } => Err(Refusal::LeaseNotHeld(LeaseState::Waiting)),
         LeaseStage::Ended(end) if end.state == LeaseState::Expired => Err(Refusal::LeaseExpired),
         LeaseStage::Ended(end) => Err(Refusal::LeaseNotHeld(end.state)),
+    }
+}
+
+/// A cancelled lease passes, so that a retry gets the first response.
+fn require_waiting(stage: &LeaseStage) -> Result<(), Refusal> {
+    match stage {
+        LeaseStage::Waiting { .. } => Ok(()),
+        LeaseStage::Held(_) => Err(Refusal::LeaseNotWaiting(LeaseState::Held)),
+        LeaseStage::Ended(end) if end.state == LeaseState::Cancelled => Ok(()),
+        LeaseStage::Ended(end) => Err(Refusal::LeaseNotWaiting(end.state)),
     }
 }

@@ -1,11 +1,9 @@
-//! Commands that administer a resource: pause and resume, and below level 10 put, patch and delete.
+//! The commands that put, patch and delete a resource below level 10.
 
 use std::sync::Arc;
 
 use crate::lease::access::Legacy;
-use crate::model::command::{
-    DeleteResource, PatchResource, Pause, PutClaimed, PutResource, Resume,
-};
+use crate::model::command::{DeleteResource, PatchResource, PutClaimed, PutResource};
 use crate::model::condition::{BudgetScope, Condition};
 use crate::model::edit::{Change, Edit, EditAttempt};
 use crate::model::event::EventKind;
@@ -15,8 +13,7 @@ use crate::model::name::{NamePattern, ResourceName};
 use crate::model::outcome::{Outcome, Refusal, Reply, ResourceView};
 use crate::model::spec::{InvalidResource, ResourceSpec};
 use crate::state::calendar::Periods;
-use crate::state::feedback::pause::INDEFINITE;
-use crate::state::resource::{ResourceRecord, Role};
+use crate::state::resource::Role;
 use crate::state::store::records::RecordKey;
 use crate::state::{Entry, State};
 
@@ -191,52 +188,6 @@ impl State {
             }
             Ok(Reply::Deleted)
         })
-    }
-
-    pub(crate) fn pause(&mut self, entry: &mut Entry, pause: Pause) -> Outcome {
-        // The tag keeps the body apart from that of another command with the same bytes.
-        let body = hash_of(&("pause", &pause));
-        self.once(entry, pause.request, body, |state, entry| {
-            let until = pause.for_ms.map_or(INDEFINITE, |for_ms| entry.now.after_ms(for_ms));
-            state.change_pause(entry, &pause.resource, |record| {
-                let state = record.pause.get_or_insert_default();
-                (state.manual_until, state.reason, state.is_active) = (until, pause.reason, true);
-            })
-        })
-    }
-
-    pub(crate) fn resume(&mut self, entry: &mut Entry, resume: Resume) -> Outcome {
-        let body = hash_of(&("resume", &resume));
-        self.once(entry, resume.request, body, |state, entry| {
-            let now = entry.now;
-            state.change_pause(entry, &resume.resource, |record| {
-                record.pause = None;
-                record.forget_feedback(now);
-            })
-        })
-    }
-
-    fn change_pause(
-        &mut self,
-        entry: &mut Entry,
-        name: &ResourceName,
-        change: impl FnOnce(&mut ResourceRecord),
-    ) -> Outcome {
-        let id = self.resolve_or_instantiate(entry, name)?;
-        self.with_resource(entry, id, Legacy::Advances, |state, entry| {
-            let record = state.records.edit_resource(id)?;
-            let (was_paused, paces) = (record.paused(entry.now).is_some(), record.paces());
-            change(record);
-            let resource = state.records.resource(id)?;
-            resource.pace_events(&paces).into_iter().for_each(|event| entry.emit(resource, event));
-            match resource.paused(entry.now) {
-                Some(pause) => entry.emit(resource, EventKind::Paused(pause)),
-                None if was_paused => entry.emit(resource, EventKind::Resumed),
-                None => {}
-            }
-            Ok(())
-        })?;
-        self.resource_reply(id).map(Reply::Patched)
     }
 
     /// Returns true if a resource or template of this name exists, and is not an instance.

@@ -14,7 +14,7 @@ use crate::model::condition::{BudgetScope, Condition};
 use crate::model::copies::{BudgetView, ChargeBudgets, SyncBudgets, validate_views};
 use crate::model::daily::{DeleteUsage, RegionRemoval};
 use crate::model::edit::Edit;
-use crate::model::feedback::Feedback;
+use crate::model::feedback::{Feedback, ManualPause};
 use crate::model::hash::hash_of;
 use crate::model::lease_id::LeaseId;
 use crate::model::level::{
@@ -101,6 +101,8 @@ pub enum Command {
     Edit(Box<Edit>),
     /// Cancels an acquire by its request id, without creating a lease.
     Withdraw(Box<Withdraw>),
+    /// Pauses or resumes a resource, unless that would end a manual pause that the sender has not seen.
+    IfPause(Box<IfPause>),
 }
 
 impl Command {
@@ -127,6 +129,7 @@ impl Command {
                 validate_report(used.as_ref(), feedback)
             }
             Self::Pause(pause) => pause.validate(),
+            Self::IfPause(command) => command.validate(),
             Self::SyncBlocks(sync) => sync.validate(),
             Self::SetUsage(set) => set.validate(),
             Self::SyncBudgets(sync) => validate_views(&sync.views),
@@ -181,7 +184,7 @@ impl Command {
             Self::DeleteUsage(_) => LEVEL_DELETE_USAGE,
             Self::RecordRemoval(_) => LEVEL_REMOVALS,
             Self::RecordLostNode(_) | Self::RecordRestore(_) => LEVEL_RESTORES,
-            Self::Edit(_) | Self::Withdraw(_) => LEVEL_EDITS,
+            Self::Edit(_) | Self::Withdraw(_) | Self::IfPause(_) => LEVEL_EDITS,
             Self::Keepalive(_)
             | Self::Tick
             | Self::Unclaim(_)
@@ -227,6 +230,7 @@ impl Command {
             Self::ChangeKey(_)
             | Self::Edit(_)
             | Self::Withdraw(_)
+            | Self::IfPause(_)
             | Self::DeleteResource(_)
             | Self::Unclaim(_)
             | Self::Fence(_)
@@ -266,6 +270,10 @@ impl Command {
             Self::Fence(fence) => Some(&fence.resource),
             Self::Pause(pause) => Some(&pause.resource),
             Self::Resume(resume) => Some(&resume.resource),
+            Self::IfPause(command) => Some(match &command.change {
+                PauseChange::Pause(pause) => &pause.resource,
+                PauseChange::Resume(resume) => &resume.resource,
+            }),
             Self::SetUsage(set) => Some(&set.resource),
             Self::Edit(edit) => Some(&edit.resource),
             Self::Withdraw(withdraw) => Some(&withdraw.acquire.resource),
@@ -450,6 +458,8 @@ pub struct Release {
     pub basis: Basis,
     /// Further details of the bill.
     pub details: Option<Box<BillDetails>>,
+    /// If true, only a waiting lease ends.
+    pub if_waiting: bool,
 }
 stored!(Release: [lease] used [] {
     1: feedback since LEVEL_FEEDBACK,
@@ -458,6 +468,7 @@ stored!(Release: [lease] used [] {
     4: counted_window_ms since LEVEL_COUNTED_WINDOW,
     5: basis since LEVEL_ENDINGS,
     6: details since LEVEL_EDITS,
+    7: if_waiting since LEVEL_EDITS,
 });
 
 /// The basis of the usage in a release.
@@ -497,6 +508,7 @@ impl Release {
             counted_window_ms: None,
             basis: Basis::Unstated,
             details: None,
+            if_waiting: false,
         }
     }
 
@@ -574,12 +586,17 @@ pub struct Pause {
 
 impl Pause {
     fn validate(&self) -> Result<(), OutOfBounds> {
-        let max = caps::PAUSE_REASON_BYTES_MAX;
-        if self.reason.as_ref().is_some_and(|reason| reason.len() > max) {
-            return Err(OutOfBounds(format!("reason must be at most {max} bytes")));
-        }
+        validate_reason("reason", self.reason.as_deref())?;
         self.for_ms.map_or(Ok(()), |for_ms| Bounds::DURATION_MS.check("for_ms", for_ms))
     }
+}
+
+fn validate_reason(field: &str, reason: Option<&str>) -> Result<(), OutOfBounds> {
+    let max = caps::PAUSE_REASON_BYTES_MAX;
+    if reason.is_some_and(|reason| reason.len() > max) {
+        return Err(OutOfBounds(format!("{field} must be at most {max} bytes")));
+    }
+    Ok(())
 }
 
 /// Ends the pause of a resource, whatever its cause, and resets the backoff.
@@ -589,6 +606,35 @@ pub struct Resume {
     pub request: RequestId,
     /// The resource.
     pub resource: ResourceName,
+}
+
+/// A pause or a resume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PauseChange {
+    /// A pause.
+    Pause(Pause),
+    /// A resume.
+    Resume(Resume),
+}
+
+/// Pauses or resumes a resource, unless that would end a manual pause that the sender has not seen.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IfPause {
+    /// The manual pause that the sender has seen, if any.
+    pub seen: Option<ManualPause>,
+    /// The change.
+    pub change: PauseChange,
+}
+
+impl IfPause {
+    fn validate(&self) -> Result<(), OutOfBounds> {
+        let reason = self.seen.as_ref().and_then(|seen| seen.reason.as_deref());
+        validate_reason("if_pause.reason", reason)?;
+        match &self.change {
+            PauseChange::Pause(pause) => pause.validate(),
+            PauseChange::Resume(_) => Ok(()),
+        }
+    }
 }
 
 /// Replaces the usage of rate limits, or of a lane's ceilings, as if exactly these units had been

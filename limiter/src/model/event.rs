@@ -359,6 +359,8 @@ impl Rejection {
             | Refusal::LeaseNotFound
             | Refusal::LeaseExpired
             | Refusal::LeaseNotHeld(_)
+            | Refusal::LeaseNotWaiting(_)
+            | Refusal::PauseConflict
             | Refusal::LeaseEnded(_)
             | Refusal::ResourceExists
             | Refusal::ClaimOutdated { .. }

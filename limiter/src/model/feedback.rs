@@ -155,6 +155,22 @@ impl PauseView {
     pub fn retry_after_ms(&self) -> u64 {
         self.remaining_ms.unwrap_or(caps::RETRY_AFTER_PAUSED_MS)
     }
+
+    /// Returns the manual pause, if there is one.
+    pub(crate) fn manual(self) -> Option<ManualPause> {
+        let Self { remaining_ms, reason, cause } = self;
+        (cause == PauseCause::Manual)
+            .then_some(ManualPause { reason, is_timed: remaining_ms.is_some() })
+    }
+}
+
+/// The properties of a manual pause that stay the same while it lasts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManualPause {
+    /// The reason that was given with it.
+    pub reason: Option<String>,
+    /// False if it lasts until a resume.
+    pub is_timed: bool,
 }
 
 /// The cause of a pause.

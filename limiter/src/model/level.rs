@@ -15,7 +15,7 @@
 //! | 7 | A global leader that moves; regional copies of global budgets; deleting usage; a price per request that needs no other price; headers that outweigh rejections |
 //! | 8 | Spare instances for small templates; a record of removed regions |
 //! | 9 | Regional copies that return from a wrong clock; restoring one region |
-//! | 10 | Definitions that follow their templates; plans; lasting usage that is discarded only on request, and survives a rename; spend without a cap on debt; usage that returns with its period; rows for the leases of a deleted resource; rejecting uncounted loads; a record of whole restores; withdrawing an acquire by its key; budgets that need their lane or metadata; earmarks; work that needs a price; leases that another pays for; bills that are itemized, partly estimated, or priced by the holder; outages; open quotas that rise only on evidence |
+//! | 10 | Definitions that follow their templates; plans; lasting usage that is discarded only on request, and survives a rename; spend without a cap on debt; usage that returns with its period; rows for the leases of a deleted resource; rejecting uncounted loads; a record of whole restores; withdrawing an acquire by its key; conditional releases, pauses and resumes; budgets that need their lane or metadata; earmarks; work that needs a price; leases that another pays for; bills that are itemized, partly estimated, or priced by the holder; outages; open quotas that rise only on evidence |
 
 use serde::{Deserialize, Serialize};
 

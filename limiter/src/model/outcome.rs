@@ -254,6 +254,12 @@ pub enum Refusal {
         /// The explanation.
         why: String,
     },
+    /// A release applies only to a waiting lease.
+    #[error("the lease is not waiting")]
+    LeaseNotWaiting(LeaseState),
+    /// A pause or a resume would end a manual pause that its sender has not seen.
+    #[error("the resource has another manual pause")]
+    PauseConflict,
 }
 
 impl Refusal {

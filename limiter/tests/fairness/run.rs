@@ -244,6 +244,7 @@ impl Run<'_> {
             billed: None,
             counted: None,
             counted_window_ms: None,
+            if_waiting: false,
             details: None,
             basis: ratequeue_limiter::Basis::Unstated,
             lease,

@@ -37,6 +37,7 @@ impl World {
             billed: None,
             counted: None,
             counted_window_ms: None,
+            if_waiting: false,
             details: None,
             basis: ratequeue_limiter::Basis::Unstated,
             lease: view.id,

@@ -91,10 +91,11 @@ use std::error::Error;
 use goldenscript::{Argument, ArgumentConsumer};
 use ratequeue_limiter::{
     Acquire, Algorithm, BudgetScope, ClaimName, Command, Condition, Cost, DeleteResource, Feedback,
-    FeedbackPatch, FeedbackSpec, FenceClaims, Kind, LeasePatch, LeaseSpec, LimitDraft, LimitName,
-    LimitPatch, Load, LogTime, Metadata, Patch, PatchResource, Pause, Placement, ProviderQuota,
-    PutClaimed, PutResource, QueuePatch, QueueSpec, RequestId, ResourceName, ResourcePatch,
-    ResourceSpec, Resume, SetUsage, TrueUp, TtlMs, UnclaimName, WorkOutcome,
+    FeedbackPatch, FeedbackSpec, FenceClaims, IfPause, Kind, LeasePatch, LeaseSpec, LimitDraft,
+    LimitName, LimitPatch, Load, LogTime, ManualPause, Metadata, Patch, PatchResource, Pause,
+    PauseChange, Placement, ProviderQuota, PutClaimed, PutResource, QueuePatch, QueueSpec,
+    RequestId, ResourceName, ResourcePatch, ResourceSpec, Resume, SetUsage, TrueUp, TtlMs,
+    UnclaimName, WorkOutcome,
 };
 use serde::de::{DeserializeOwned, IntoDeserializer};
 
@@ -509,6 +510,15 @@ pub fn pause(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Pause> {
 /// Parses the arguments of `resume`.
 pub fn resume(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Resume> {
     Ok(Resume { resource: resource(args)?, request: request_id(args, serial)? })
+}
+
+/// Parses the condition of a pause or a resume: `seen=none`, `seen=timed` or `seen=lasting`, and
+/// `seen_reason`.
+pub fn if_pause(args: &mut ArgumentConsumer<'_>, change: PauseChange) -> Option<Command> {
+    let kind = take(args, "seen")?;
+    let reason = take(args, "seen_reason").map(str::to_owned);
+    let seen = (kind != "none").then_some(ManualPause { reason, is_timed: kind == "timed" });
+    Some(Command::IfPause(Box::new(IfPause { seen, change })))
 }
 
 /// Parses the arguments of `set_usage`.

@@ -113,6 +113,8 @@ pub fn refusal(refusal: &Refusal) -> String {
         Refusal::VersionConflict { version } => format!("version-conflict: version {version:?}"),
         Refusal::Malformed(text) => format!("malformed: {text}"),
         Refusal::LeaseNotHeld(state) => format!("lease-not-held: {}", state.as_str()),
+        Refusal::LeaseNotWaiting(state) => format!("lease-not-waiting: {}", state.as_str()),
+        Refusal::PauseConflict => "pause-conflict".to_owned(),
         Refusal::LeaseEnded(state) => format!("lease-ended: {}", state.as_str()),
         Refusal::Internal(what) => format!("internal: {what}"),
         Refusal::Paused { retry_after_ms } => {

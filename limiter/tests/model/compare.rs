@@ -205,6 +205,8 @@ pub fn rejection_response(refusal: &Refusal) -> Result<Response, String> {
         | Refusal::BudgetForbidden(_)
         | Refusal::UsageLoss(_)
         | Refusal::Unreviewed
+        | Refusal::LeaseNotWaiting(_)
+        | Refusal::PauseConflict
         | Refusal::NamePast(_) => {
             return Err(format!("unexpected: {refusal}"));
         }

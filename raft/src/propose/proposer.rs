@@ -365,6 +365,7 @@ fn required_space(command: &Command) -> DiskPressure {
         | Command::Recharge(_)
         | Command::Pause(_)
         | Command::Resume(_)
+        | Command::IfPause(_)
         | Command::SetUsage(_)
         | Command::SyncBudgets(_)
         | Command::ChargeBudgets(_)

@@ -20,7 +20,7 @@ use crate::service::{Attempt, Service, budget_warnings, warnings};
 /// The body of a request that takes no fields.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Empty {}
+struct Empty {}
 
 /// Builds the response for a resource or template of a group, with these warnings.
 pub type Render = fn(&ResourceView, &Group, Vec<String>) -> Response;

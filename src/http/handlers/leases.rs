@@ -67,6 +67,7 @@ pub async fn get(
     responses(
         (status = 200, description = "The lease was released or cancelled", body = Released),
         (status = 404, description = "The lease does not exist or was evicted"),
+        (status = 409, description = "The request has `if_waiting`, and the lease is not waiting"),
         (status = 410, description = "The lease has expired or ended otherwise"),
     )
 )]
@@ -90,7 +91,7 @@ pub fn release_item(
     let billed = convert::billing::units(body.billed.take())?;
     let details = convert::billing::details(&mut body)?;
     let counted = body.counted.take().map(convert::load).transpose()?;
-    let counted_window_ms = body.counted_window_ms;
+    let (counted_window_ms, if_waiting) = (body.counted_window_ms, body.if_waiting);
     let basis = match (body.unused, body.estimated) {
         (Some(true), Some(true)) => {
             return Err(Failure::bad_request("unused cannot be combined with estimated."));
@@ -114,6 +115,7 @@ pub fn release_item(
         counted_window_ms,
         basis,
         details,
+        if_waiting,
     };
     Ok(ReleaseItem { group: lease.group, release, context })
 }

@@ -4,13 +4,17 @@ use axum::extract::State;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use ratequeue_api::{
-    List, PauseRequest, Resource, ResourcePatch, ResourceView as WireResourceView,
+    List, PauseCondition, PauseRequest, Resource, ResourcePatch, ResourceView as WireResourceView,
+    ResumeRequest,
 };
-use ratequeue_limiter::{Command, Pause, ResourceFilter, ResourceName, ResourceView, Resume};
+use ratequeue_limiter::{
+    Command, IfPause, ManualPause, Pause, PauseChange, ResourceFilter, ResourceName, ResourceView,
+    Resume,
+};
 use ratequeue_raft::Group;
 use serde::{Deserialize, Serialize};
 
-use super::edit::{self, DeleteTemplateParams, EditParams, Empty, PutParams, Target};
+use super::edit::{self, DeleteTemplateParams, EditParams, PutParams, Target};
 use super::leases::{bad_cursor, page_cursor, page_items};
 use super::respond_in;
 use crate::http::convert;
@@ -99,6 +103,7 @@ pub async fn patch(
     responses(
         (status = 200, description = "The paused resource", body = WireResourceView),
         (status = 404, description = "The resource does not exist"),
+        (status = 409, description = "The resource has a manual pause other than the one in `if_pause`"),
     )
 )]
 pub async fn pause(
@@ -107,10 +112,10 @@ pub async fn pause(
     RequestKey(key): RequestKey,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let PauseRequest { for_ms, reason, .. } = request.json()?;
-    let pause = Command::Pause(Pause { request: key, resource: resource.clone(), for_ms, reason });
-    pause.validate()?;
-    change_pause(&service, &resource, pause, request).await
+    let PauseRequest { for_ms, reason, if_pause, .. } = request.json()?;
+    let pause = Pause { request: key, resource: resource.clone(), for_ms, reason };
+    change_pause(&service, &resource, pause_command(PauseChange::Pause(pause), if_pause), request)
+        .await
 }
 
 /// Resume a resource
@@ -120,11 +125,11 @@ pub async fn pause(
 #[utoipa::path(
     post, path = "/v1/resources/{name}/resume", operation_id = "resumeResource", tag = "resources",
     params(("name" = String, Path)),
+    request_body = ResumeRequest,
     responses(
         (status = 200, description = "The resource", body = WireResourceView),
         (status = 404, description = "The resource does not exist"),
-        (status = 413, description = "The body exceeds 64 KiB"),
-        (status = 415, description = "The body is not JSON"),
+        (status = 409, description = "The resource has a manual pause other than the one in `if_pause`"),
     )
 )]
 pub async fn resume(
@@ -133,9 +138,22 @@ pub async fn resume(
     RequestKey(key): RequestKey,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let Empty {} = request.json()?;
-    let resume = Command::Resume(Resume { request: key, resource: resource.clone() });
-    change_pause(&service, &resource, resume, request).await
+    let ResumeRequest { if_pause, .. } = request.json()?;
+    let resume = Resume { request: key, resource: resource.clone() };
+    change_pause(&service, &resource, pause_command(PauseChange::Resume(resume), if_pause), request)
+        .await
+}
+
+fn pause_command(change: PauseChange, condition: Option<PauseCondition>) -> Command {
+    match (change, condition) {
+        (PauseChange::Pause(pause), None) => Command::Pause(pause),
+        (PauseChange::Resume(resume), None) => Command::Resume(resume),
+        (change, Some(PauseCondition { remaining_ms, reason, cause, .. })) => {
+            let pause = ManualPause { reason, is_timed: remaining_ms.is_some() };
+            let seen = (cause.as_deref() == Some("manual")).then_some(pause);
+            Command::IfPause(Box::new(IfPause { seen, change }))
+        }
+    }
 }
 
 async fn change_pause(
@@ -144,6 +162,7 @@ async fn change_pause(
     command: Command,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
+    command.validate()?;
     let routed = service.change(resource, command, &request.into_context()).await?;
     Ok(respond_in(routed, |view, group| {
         resource_response(&view, group, service.unaware_regions(None, &view.spec))

@@ -384,6 +384,7 @@ pub fn command(
                 _ => core::Basis::Unstated,
             },
             details: details(report).boxed(),
+            if_waiting: false,
         }),
         Command::Extend { request, ttl_ms, report } => core::Command::Extend(core::Extend {
             lease: lease_of(*request),
