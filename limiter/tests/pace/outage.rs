@@ -71,6 +71,12 @@ impl History {
     fn batch_successes(&self) -> usize {
         self.jobs.iter().filter(|(job, is_ok)| !job.is_chat && *is_ok).count()
     }
+
+    /// The requests of the batch that the provider has rejected.
+    fn batch_rejections(&self) -> u32 {
+        let batch = self.jobs.iter().filter(|(job, _)| !job.is_chat);
+        batch.map(|(job, is_ok)| job.attempts - u32::from(*is_ok)).sum()
+    }
 }
 
 /// Jobs that arrive at even intervals.
@@ -156,6 +162,7 @@ fn chats_reach_a_provider_that_is_down_within_seconds() {
         ("beside a batch", [jobs(DOWN.start, 200, 0.0, false), chats.clone()].concat()),
         ("after a batch", [jobs(DOWN.start, 200, 0.0, false), jobs(250.0, 30, 1.0, true)].concat()),
         ("after silence", [chats.clone(), jobs(300.0, 30, 1.0, true)].concat()),
+        ("near the recovery", [chats.clone(), jobs(380.0, 30, 1.0, true)].concat()),
         ("one in 20 s", jobs(DOWN.start, 10, 20.0, true)),
     ];
     let mut misses = Vec::new();
@@ -182,15 +189,19 @@ fn a_batch_with_timeouts_finishes_as_many_jobs_as_without_the_rule() {
     let mut misses = Vec::new();
     for (nth, spec) in resources().iter().enumerate() {
         for overload in OVERLOADS {
-            let finished = |level, jobs: &[Job]| {
+            let counts = |level, jobs: &[Job]| {
                 let group = Group::with(spec, level);
-                run(group, overload, jobs, |at| DOWN.contains(&at)).batch_successes()
+                let history = run(group, overload, jobs, |at| DOWN.contains(&at));
+                (history.batch_successes(), history.batch_rejections())
             };
-            let before = finished(LEVEL_SERVED_MIN, &batch);
-            let (alone, beside) = (finished(LEVEL_MAX, &batch), finished(LEVEL_MAX, &with_chats));
-            let line = format!("resource {nth}, {overload:?}: {before}, now {alone} and {beside}");
+            let before = counts(LEVEL_SERVED_MIN, &batch);
+            let (alone, beside) = (counts(LEVEL_MAX, &batch), counts(LEVEL_MAX, &with_chats));
+            let line = format!("resource {nth}, {overload:?}: {before:?}, {alone:?}, {beside:?}");
             println!("{line}");
-            misses.extend((alone < before || beside * 100 < before * 85).then_some(line));
+            // Chats shift the batch's timing. Once all jobs are at their last attempt, each further
+            // rejection fails one, so 2 % more rejections can cost a tenth of the successes.
+            let is_harmed = beside.0 * 100 < before.0 * 98 && beside.1 * 100 > before.1 * 103;
+            misses.extend((alone.0 < before.0 || is_harmed).then_some(line));
         }
     }
     assert!(misses.is_empty(), "{misses:#?}");
