@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use hyper::StatusCode;
 use ratequeue_api::AcquireRequest;
 use ratequeue_api::client::Held;
-use ratequeue_api::lease::Load;
+use ratequeue_api::lease::{LeaseState, Load};
 
 use crate::args::OnUnavailable;
 use crate::cold_start::Creator;
@@ -31,6 +31,8 @@ const FALLBACK_AFTER: Duration = Duration::from_secs(3);
 const DOWN: Duration = Duration::from_secs(5);
 /// Acquires that are repeated with a smaller estimate.
 const CAPPED_RETRIES_MAX: usize = 3;
+/// Time for the read of a client's lease.
+const LEASE_READ: Duration = Duration::from_secs(3);
 
 /// The permission to send one request.
 #[derive(Debug)]
@@ -46,6 +48,22 @@ pub struct Loads {
     pub estimate: Tokens,
     /// The load of its lease, if that reserves more output.
     pub reserved: Option<Tokens>,
+}
+
+/// Returns true if the client holds the lease that the proxy would take. A second one would count
+/// twice, and could wait for the first one's slot.
+///
+/// Only a read shows that the lease is of this cluster, because another may have the same names.
+pub async fn is_leased_by_client(proxy: &Proxy, resource: &str, options: &Options) -> bool {
+    let Some(id) = options.leases.get(resource) else { return false };
+    if all_down_until(proxy).is_some() {
+        return false;
+    }
+    let read = Box::pin(tokio::time::timeout(LEASE_READ, proxy.client.lease(id)));
+    let Ok(Ok(lease)) = read.await else { return false };
+    lease.state == LeaseState::Held
+        && lease.resource == resource
+        && lease.lane.as_deref().unwrap_or("default") == options.place.lane_or_default()
 }
 
 /// Admits a request. Returns `None` if it needs no permit, because its resource stands for a model

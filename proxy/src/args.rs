@@ -49,8 +49,7 @@ pub struct Args {
     /// Lane of requests without a RateQueue-Lane header
     #[arg(long, value_name = "NAME", value_parser = lane)]
     pub(crate) lane: Option<String>,
-    /// Remove the RateQueue-Lane, RateQueue-Priority, RateQueue-Metadata and RateQueue-Paid headers
-    /// without obeying them
+    /// Remove RateQueue-Lane and the other RateQueue- headers without obeying them
     #[arg(long)]
     pub(crate) ignore_headers: bool,
     /// Ask OpenAI-style chat streams for their usage also on a resource without prices or budgets,

@@ -12,7 +12,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use ratequeue_api::name;
 use reqwest::Url;
 
-use crate::admission::{Loads, Permit, admit, admit_unless_tokens_count};
+use crate::admission::{Loads, Permit, admit, admit_unless_tokens_count, is_leased_by_client};
 use crate::args::Args;
 use crate::body::{Received, Unread};
 use crate::buffer::Space;
@@ -128,7 +128,9 @@ async fn forward(
 
     let (mut exchange, mut may_have_expired) = (Exchange::new(proxy), false);
     let lane = options.place.lane.as_deref();
-    if let Some(name) = resource_name(&proxy.args.resource, route, &request, lane)? {
+    if let Some(name) = resource_name(&proxy.args.resource, route, &request, lane)?
+        && !is_leased_by_client(proxy, &name, &options).await
+    {
         let resource = proxy.resources.get(&name);
         let (began, _waiting) = (Instant::now(), Counted::new(&proxy.metrics.waiting));
         let admission = admit_any_load(proxy, &resource, route, &mut request, &options, &outgoing);

@@ -8,6 +8,7 @@ use hyper::header::HeaderValue;
 use percent_encoding::percent_decode_str;
 use ratequeue_api::caps::{METADATA_BYTES_MAX, METADATA_PAIRS_MAX};
 use ratequeue_api::name;
+use serde::de::DeserializeOwned;
 
 use crate::args::Args;
 use crate::rejection::Rejection;
@@ -19,6 +20,8 @@ const METADATA: &str = "ratequeue-metadata";
 /// The budgets that a lease with a spend has charged for the request, as a JSON array. A client sends
 /// it for its own lease, and the proxy responds with it for the proxy's.
 pub const PAID: &str = "ratequeue-paid";
+/// The leases that a client holds for the request, as a JSON object from resource to id.
+const LEASES: &str = "ratequeue-leases";
 /// No request header that starts with this is forwarded.
 pub const PREFIX: &str = "ratequeue-";
 /// A client has `RateQueue-*` headers, and resends the request with them if the proxy asks.
@@ -37,6 +40,8 @@ pub struct Options {
     pub metadata: BTreeMap<String, String>,
     /// Set if the client's own lease pays for the request: the budgets that it has charged.
     pub paid: Option<Vec<String>>,
+    /// The ids of the client's own leases, by resource.
+    pub leases: BTreeMap<String, String>,
     /// The longest time in the queue.
     pub wait: Duration,
     /// True if the request gets the provider's own error during its outage, instead of waiting.
@@ -49,8 +54,15 @@ impl Options {
             args.wait.unwrap_or(if headers.contains_key(FETCH_MODE) { FETCH_WAIT } else { WAIT });
         let headers = if args.ignore_headers { &HeaderMap::new() } else { headers };
         let place = Place { priority: priority(args, headers)?, lane: lane(args, headers)? };
-        let (metadata, paid) = (metadata(headers)?, paid(headers)?);
-        Ok(Self { place, metadata, paid, wait, tries_in_outage: args.wait.is_none() })
+        Ok(Self {
+            place,
+            metadata: metadata(headers)?,
+            paid: json(headers, PAID, "RateQueue-Paid must be one JSON array of budgets' names")?,
+            leases: json(headers, LEASES, "RateQueue-Leases must be one JSON object of lease ids")?
+                .unwrap_or_default(),
+            wait,
+            tries_in_outage: args.wait.is_none(),
+        })
     }
 }
 
@@ -67,13 +79,15 @@ fn priority(args: &Args, headers: &HeaderMap) -> Result<u8, Rejection> {
     }
 }
 
-fn paid(headers: &HeaderMap) -> Result<Option<Vec<String>>, Rejection> {
-    let mut values = headers.get_all(PAID).iter();
+fn json<T: DeserializeOwned>(
+    headers: &HeaderMap,
+    name: &str,
+    error: &str,
+) -> Result<Option<T>, Rejection> {
+    let mut values = headers.get_all(name).iter();
     let Some(value) = values.next() else { return Ok(None) };
-    let names = serde_json::from_slice(value.as_bytes()).ok().filter(|_| values.next().is_none());
-    names.map(Some).ok_or_else(|| {
-        Rejection::bad_request("RateQueue-Paid must be one JSON array with the names of budgets")
-    })
+    let parsed = serde_json::from_slice(value.as_bytes()).ok().filter(|_| values.next().is_none());
+    parsed.map(Some).ok_or_else(|| Rejection::bad_request(error))
 }
 
 /// Reads a lane's id, however much of it is percent-encoded. A comma means joined headers.

@@ -4,7 +4,7 @@ use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 
 use super::budgets::{spent, start_with_budget};
-use super::setup::{DEAD_URL, ProxyProcess, Setup, USAGE, assert_rejected, send};
+use super::setup::{DEAD_URL, ProxyProcess, RESOURCE, Setup, USAGE, assert_rejected, send};
 
 /// Asserts that the proxy rejects a request for the lack of `field`, and names the remedy.
 async fn assert_missing(request: RequestBuilder, field: &str, remedy: &str) {
@@ -105,4 +105,42 @@ async fn either_the_proxy_or_its_client_pays() {
 async fn a_lease_without_a_spend_leaves_the_bill_to_the_client() {
     let setup = Setup::start(&[]).await;
     assert_eq!(paid_in_response(&setup, setup.proxy.chat()).await, None);
+}
+
+#[tokio::test]
+async fn only_a_held_lease_of_the_same_resource_and_lane_replaces_that_of_the_proxy() {
+    let (setup, elsewhere) = (Setup::start(&[]).await, Setup::start(&[]).await);
+    let hold = async |setup: &Setup, resource: &str| {
+        let lease = setup.node.client.granted(resource, json!({"load": 1})).await;
+        lease.body["id"].as_str().unwrap().to_owned()
+    };
+    let under = |proxy: &ProxyProcess, id: &str| {
+        proxy.chat().header("RateQueue-Leases", json!({"llm/m": id}).to_string())
+    };
+    let slots = json!({"slots": {"kind": "concurrency", "quota": 1}});
+    setup.node.client.create("other", slots).await;
+    let own = hold(&setup, RESOURCE).await;
+    let (foreign, other) = (hold(&elsewhere, RESOURCE).await, hold(&setup, "other").await);
+    let (node, flags) = (setup.node.url(), ["--ignore-headers"]);
+    let wary = ProxyProcess::start(&node, &setup.upstream.url, "llm/m", &flags).await;
+
+    paid_in_response(&setup, under(&setup.proxy, &own)).await;
+    assert_eq!(setup.node.client.stats(RESOURCE).await["limits"]["tokens"]["used"], 1);
+    setup.patch(json!({"limits": {"slots": {"quota": 2}}})).await;
+    let counted = [
+        under(&setup.proxy, &foreign),
+        under(&setup.proxy, &other),
+        under(&setup.proxy, "no id"),
+        under(&setup.proxy, &own).header("RateQueue-Lane", "acme"),
+        under(&wary, &own),
+    ];
+    for request in counted {
+        paid_in_response(&setup, request).await;
+    }
+    setup.node.client.release(&own).await;
+    paid_in_response(&setup, under(&setup.proxy, &own)).await;
+    assert_eq!(setup.tokens_used().await, 1 + 6 * 42);
+
+    let invalid = setup.proxy.chat().header("RateQueue-Leases", own);
+    assert_rejected(invalid, 400, "bad-request", false).await;
 }

@@ -87,6 +87,19 @@ def test_the_first_request_names_its_tenant_to_a_proxy_that_does_not_need_it(
     assert "tenant-withheld" not in inner.account.counts()["last"]["headers"]
 
 
+@each_post
+@pytest.mark.parametrize("lane", [None, "acme"])
+def test_a_client_and_a_proxy_with_the_same_resource_take_one_lease(post, lane, setup, client, ratequeue_node):
+    s = setup()
+    client.resources.patch(s.name, {"usage_days": 2, "limits": {"single": {"kind": "concurrency", "quota": 1}}})
+    with (
+        proxy(url=ratequeue_node.url, upstream=s.url, resource=s.name, wait="2s") as (url, _),
+        ratequeue.install({url: s.name}, client=client, lane=lane),
+    ):
+        assert [post(url + PATH, CHAT)[0] for _ in range(2)] == [200, 200]
+        assert bills(s) == {lane or "default": (2, 0)}
+
+
 def test_two_layers_reach_a_new_proxy_with_one_lease_each(layers, priced, client, ratequeue_node):
     (outer, inner), last = layers, priced()
     with (
@@ -98,7 +111,7 @@ def test_two_layers_reach_a_new_proxy_with_one_lease_each(layers, priced, client
         assert [bills(s) for s in (outer, inner, last)] == [{"acme": (1, spend)} for spend in (ONE_CALL, 0, 0)]
 
 
-def test_only_a_request_that_has_a_tenant_and_can_be_resent_is_marked(setup):
+def test_only_a_request_that_can_be_resent_is_marked(setup):
     s = setup()
 
     def is_marked(lane, **body):
@@ -107,7 +120,7 @@ def test_only_a_request_that_has_a_tenant_and_can_be_resent_is_marked(setup):
         return "tenant-withheld" in s.account.counts()["last"]["headers"]
 
     assert is_marked("acme", json=CHAT)
-    assert not is_marked(None, json=CHAT)
+    assert is_marked(None, json=CHAT)
     assert not is_marked("acme", content=iter([b"{}"]), headers={"content-length": "2"})
 
 

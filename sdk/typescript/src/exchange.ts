@@ -146,11 +146,11 @@ export class Exchange implements Work {
   #payer(): Payer {
     const { view } = this.lease.grant;
     const budgets = Object.keys(view.budgets ?? {});
-    if (view.spend !== undefined) return { paid: budgets };
+    if (view.spend !== undefined) return { id: view.id, paid: budgets };
     const waive = (paid: readonly string[]) => {
       this.#paidElsewhere = paid;
     };
-    return this.#attempt.plan.hasCost ? { byCost: { budgets, waive } } : {};
+    return this.#attempt.plan.hasCost ? { id: view.id, byCost: { budgets, waive } } : { id: view.id };
   }
 
   /** Releases the lease without sending the request. */

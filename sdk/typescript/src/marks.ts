@@ -26,8 +26,9 @@ export interface OuterLease extends Payer {
   resource: string;
 }
 
-/** A lease's part in the bill of its request. */
+/** A lease, and its part in the bill of its request. */
 export interface Payer {
+  id: string;
   /** The budgets that it has charged, if it has a spend from prices. A `cost` alone may yield nothing. */
   paid?: readonly string[] | undefined;
   /** Set if only a `cost` prices it. `waive` takes the budgets of another lease that pays instead. */

@@ -1,17 +1,19 @@
 /**
- * Requests whose upstream is `ratequeue proxy`, which takes its own lease for them.
+ * Requests whose upstream is `ratequeue proxy`, which limits them too.
  *
- * The proxy must know their tenant, and that they are paid for. No provider may see either, so an origin
+ * The proxy must know their tenant, their leases and who pays. No provider may see that, so an origin
  * gets these headers only after it has responded as a proxy. Until then, a marker makes a proxy ask for them.
  */
 
 import { controlHeaders } from "./controls.js";
+import { type OuterLease, paidBy } from "./marks.js";
 import { discardBody } from "./pass-through.js";
 import { processWide } from "./process-wide.js";
 import { Recent } from "./recent.js";
 import { parseJson } from "./transport.js";
 import type { RequestOptions } from "./types.js";
 
+const LEASES = "ratequeue-leases";
 const PAID = "ratequeue-paid";
 const PROXY = "ratequeue-proxy";
 /** The marker, which tells a provider nothing. */
@@ -22,8 +24,7 @@ const origins = processWide("proxies", () => new Recent<true>());
 export interface Hop {
   origin: string;
   options: RequestOptions;
-  /** The budgets that have been charged, if a lease pays for the request. */
-  paid: readonly string[] | undefined;
+  leases: readonly OuterLease[];
   /** False if the body can be read only once. */
   isRepeatable: boolean;
   /** Sends the request, with some more headers. */
@@ -35,13 +36,12 @@ export function isProxy(origin: string): boolean {
 }
 
 /** Sends a request. If it turns out to have met a proxy that asks for its tenant, it is sent once more. */
-export async function sendPastProxy({ origin, options, paid, isRepeatable, send }: Hop): Promise<Response> {
-  const sendToProxy = () =>
-    send({ ...controlHeaders(options), ...(paid && { [PAID]: JSON.stringify(paid) }) });
+export async function sendPastProxy({ origin, options, leases, isRepeatable, send }: Hop): Promise<Response> {
+  const sendToProxy = () => send({ ...controlHeaders(options), ...leaseHeaders(leases) });
   if (isProxy(origin)) return sendToProxy();
   const { lane, priority, metadata } = options;
   const mayResend =
-    isRepeatable && ((lane ?? priority ?? paid) != null || Object.keys(metadata ?? {}).length > 0);
+    isRepeatable && (leases.length > 0 || (lane ?? priority) != null || Object.keys(metadata ?? {}).length > 0);
   // The proxy itself serves only plain HTTP, and providers do not.
   const response = await send(mayResend && origin.startsWith("http:") ? { [WITHHELD]: "1" } : undefined);
   // After a redirect, the response may be from another origin.
@@ -51,6 +51,13 @@ export async function sendPastProxy({ origin, options, paid, isRepeatable, send 
   if (!lacksTenant || !mayResend) return response;
   discardBody(response);
   return sendToProxy();
+}
+
+function leaseHeaders(leases: readonly OuterLease[]): Record<string, string> {
+  if (leases.length === 0) return {};
+  const ids = Object.fromEntries(leases.map(({ resource, id }) => [resource, id]));
+  const paid = paidBy(leases);
+  return { [LEASES]: JSON.stringify(ids), ...(paid && { [PAID]: JSON.stringify(paid) }) };
 }
 
 /** Returns the budgets that a proxy has charged, if it has billed the request. */

@@ -62,8 +62,8 @@ export class Sender {
       added && Object.keys(added).length > 0
         ? this.#sendToProxy({ input, init: { ...init, ...(body && { body }) }, url }, added, marks, redirects)
         : passOn(this.next, outgoing, marks);
-    const paid = paidBy(marks.leases);
-    return sendPastProxy({ origin: url.origin, options: this.options, paid, isRepeatable, send });
+    const { leases } = marks;
+    return sendPastProxy({ origin: url.origin, options: this.options, leases, isRepeatable, send });
   }
 
   /** Sends a request with headers that must not follow a redirect to another origin. */

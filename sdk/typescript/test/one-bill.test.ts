@@ -63,6 +63,19 @@ test("the proxy learns the tenant, and the request is billed once", async (t) =>
   assert.doesNotMatch(provider.requests.flatMap(({ headers }) => Object.keys(headers)).join(), /ratequeue/);
 });
 
+test("a client and a proxy with the same resource take one lease", async (t) => {
+  const { rq, name, url, rows } = await openShop(t, node.url, { budgets: [] });
+  await rq.resources.patch(name, { limits: { single: { kind: "concurrency", quota: 1 } } });
+  const proxy = await startProxy(url, name);
+  const send = () => outcome(rq.fetch(name)(proxy + CHAT, { ...post(), signal: AbortSignal.timeout(20_000) }));
+  assert.deepEqual(await Promise.all([send(), send(), send()]), ["200", "200", "200"]);
+  await usedWhenIdle(rq, name);
+  assert.deepEqual(
+    (await rows()).map(({ leases, spend }) => [leases, spend]),
+    [[3, 3 * ONE_CALL]],
+  );
+});
+
 test("the first request names its tenant to a proxy that does not need it", async (t) => {
   const { rq, name, inner, url, provider, definition, spendByResource } = await withInner(t);
   const last = `${name}/last`;
@@ -76,13 +89,13 @@ test("the first request names its tenant to a proxy that does not need it", asyn
   assert.equal(provider.requests[0]?.headers["tenant-withheld"], undefined);
 });
 
-test("only a request that has a tenant, can be resent and uses plain HTTP is marked", async (t) => {
+test("only a request that can be resent and uses plain HTTP is marked", async (t) => {
   const { rq, name, url } = await openShop(t, node.url, { prices: {}, budgets: [] });
   const fetch: Fetch = async (_, init) => Response.json(new Headers(init?.headers).has("tenant-withheld"));
   const isMarked = async (to: string, options: object, body: BodyInit = "") =>
     (await rq.fetch(name, { ...options, fetch })(to, { method: "POST", body })).json();
   assert.equal(await isMarked(url, { lane }), true);
-  assert.equal(await isMarked(url, {}), false);
+  assert.equal(await isMarked(url, {}), true);
   assert.equal(await isMarked(url, { lane }, new Blob(["upload"]).stream()), false);
   assert.equal(await isMarked(url.replace("http", "https"), { lane }), false);
 });

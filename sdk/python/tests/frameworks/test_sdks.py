@@ -1,6 +1,6 @@
 """Each SDK of ``sdk_table.py``, through each client that applies to it, with the SDK's default retries.
 
-A cell has four parts, each with a model and a resource of its own:
+A cell has four parts, each with its own model and resource:
 
 - Under a preset with prices and a limit of two requests, a response and a stream are billed their reported usage.
 - The third request ends with a timeout, and does not reach the provider.

@@ -1,6 +1,6 @@
 """The changes that one layer makes to a request, and the reasons to send it again under the same lease.
 
-    RateQueue- headers   are removed. The proxy gets the tenant and the budgets that are already charged.
+    RateQueue- headers   are removed. The proxy gets the tenant, the leases, and the budgets that are already charged.
     Tenant-Withheld      stands in for them while the origin may be a proxy that is not yet known.
     a chat stream        asks for its usage and for no compression, if its lease is billed.
 
@@ -105,6 +105,8 @@ class Outgoing:
         stack = [*layers.outer(), self._layer()]
         payer = next((layer for layer in stack if layer.pays), stack[-1])
         headers, paid = controls.headers_of(payer.options), layers.paid(stack)
+        if leases := {layer.lease.resource: layer.lease.id for layer in stack if layer.lease}:
+            headers = {**headers, proxies.LEASES: json.dumps(leases)}
         return headers if paid is None else {**headers, proxies.PAID: json.dumps(paid)}
 
     def _stream_options(self) -> Optional[dict[str, Any]]:
@@ -125,7 +127,7 @@ class Outgoing:
             return False
         options = self._terms.options
         is_named = options["lane"] is not None or options.get("priority") is not None or bool(options.get("metadata"))
-        return is_named or self._is_marked or any(layer.pays for layer in (*layers.outer(), self._layer()))
+        return is_named or self._is_marked or any(layer.lease for layer in (*layers.outer(), self._layer()))
 
     def error_bytes(self, status: int) -> int:
         """Returns how many bytes of the response's body :meth:`repeats` needs."""

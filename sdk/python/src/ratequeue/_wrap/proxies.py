@@ -11,6 +11,7 @@ from .._providers.profiles import parse
 
 ORIGINS_MAX = 1024
 PAID = "ratequeue-paid"
+LEASES = "ratequeue-leases"
 WITHHELD = "tenant-withheld"
 """Makes a proxy that is not yet known ask for the ``RateQueue-`` headers. It tells a provider nothing."""
 
