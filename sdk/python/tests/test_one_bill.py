@@ -89,13 +89,16 @@ def test_the_first_request_names_its_tenant_to_a_proxy_that_does_not_need_it(
 
 @each_post
 @pytest.mark.parametrize("lane", [None, "acme"])
-def test_a_client_and_a_proxy_with_the_same_resource_take_one_lease(post, lane, setup, client, ratequeue_node):
+def test_a_client_and_a_proxy_with_the_same_resource_take_one_lease(
+    post, lane, setup, client, ratequeue_node, monkeypatch
+):
     s = setup()
     client.resources.patch(s.name, {"usage_days": 2, "limits": {"single": {"kind": "concurrency", "quota": 1}}})
     with (
         proxy(url=ratequeue_node.url, upstream=s.url, resource=s.name, wait="2s") as (url, _),
-        ratequeue.install({url: s.name}, client=client, lane=lane),
+        ratequeue.install({"https://api.openai.com": s.name}, client=client, lane=lane),
     ):
+        monkeypatch.setenv("OPENAI_BASE_URL", url + "/v1")
         assert [post(url + PATH, CHAT)[0] for _ in range(2)] == [200, 200]
         assert bills(s) == {lane or "default": (2, 0)}
 
@@ -111,7 +114,7 @@ def test_two_layers_reach_a_new_proxy_with_one_lease_each(layers, priced, client
         assert [bills(s) for s in (outer, inner, last)] == [{"acme": (1, spend)} for spend in (ONE_CALL, 0, 0)]
 
 
-def test_only_a_request_that_can_be_resent_is_marked(setup):
+def test_only_a_request_that_has_a_tenant_and_can_be_resent_is_marked(setup):
     s = setup()
 
     def is_marked(lane, **body):
@@ -120,7 +123,7 @@ def test_only_a_request_that_can_be_resent_is_marked(setup):
         return "tenant-withheld" in s.account.counts()["last"]["headers"]
 
     assert is_marked("acme", json=CHAT)
-    assert is_marked(None, json=CHAT)
+    assert not is_marked(None, json=CHAT)
     assert not is_marked("acme", content=iter([b"{}"]), headers={"content-length": "2"})
 
 

@@ -83,7 +83,7 @@ export class LimitedRequest {
       return this.#rejection(error);
     }
     const marks = { ...outer, controls, tenant: { lane: scope.lane, metadata: scope.metadata } };
-    const sender = new Sender(next, context.cluster.settings, marks, scope);
+    const sender = new Sender(next, context.cluster.settings, marks, scope, this.derived !== undefined);
 
     await this.#readBody(scope);
     const model = this.#endpoint.model(this.#body);
@@ -210,7 +210,7 @@ export class LimitedRequest {
           ? undefined
           : withUsage(endpoint, outgoing.init.headers ?? this.#headers, body),
       send: (payer, content) =>
-        sender.send(content ? withContent(outgoing, content) : outgoing, { resource, ...payer }),
+        sender.send(content ? withContent(outgoing, content) : outgoing, payer && { resource, ...payer }),
       hasSdkToken: this.#headers.has("x-stainless-lang") && this.#headers.has("authorization"),
       maySkipLease: endpoint.isLimitedSeparately && this.#usesModel && load === undefined,
     };

@@ -25,6 +25,8 @@ export interface Hop {
   origin: string;
   options: RequestOptions;
   leases: readonly OuterLease[];
+  /** True if the URL only stands for an installed one, such as that in `OPENAI_BASE_URL`, which may be the proxy's. */
+  isDerived: boolean;
   /** False if the body can be read only once. */
   isRepeatable: boolean;
   /** Sends the request, with some more headers. */
@@ -36,12 +38,14 @@ export function isProxy(origin: string): boolean {
 }
 
 /** Sends a request. If it turns out to have met a proxy that asks for its tenant, it is sent once more. */
-export async function sendPastProxy({ origin, options, leases, isRepeatable, send }: Hop): Promise<Response> {
+export async function sendPastProxy(hop: Hop): Promise<Response> {
+  const { origin, options, leases, isDerived, isRepeatable, send } = hop;
   const sendToProxy = () => send({ ...controlHeaders(options), ...leaseHeaders(leases) });
   if (isProxy(origin)) return sendToProxy();
   const { lane, priority, metadata } = options;
   const mayResend =
-    isRepeatable && (leases.length > 0 || (lane ?? priority) != null || Object.keys(metadata ?? {}).length > 0);
+    isRepeatable &&
+    (isDerived || (lane ?? priority ?? paidBy(leases)) != null || Object.keys(metadata ?? {}).length > 0);
   // The proxy itself serves only plain HTTP, and providers do not.
   const response = await send(mayResend && origin.startsWith("http:") ? { [WITHHELD]: "1" } : undefined);
   // After a redirect, the response may be from another origin.

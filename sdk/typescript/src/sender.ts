@@ -27,6 +27,7 @@ export class Sender {
     private readonly settings: Settings,
     private readonly marks: Marks,
     private readonly options: RequestOptions,
+    private readonly isDerived: boolean,
   ) {}
 
   /** The budgets that outer leases of this cluster have charged, if one of them pays for the request. */
@@ -62,8 +63,15 @@ export class Sender {
       added && Object.keys(added).length > 0
         ? this.#sendToProxy({ input, init: { ...init, ...(body && { body }) }, url }, added, marks, redirects)
         : passOn(this.next, outgoing, marks);
-    const { leases } = marks;
-    return sendPastProxy({ origin: url.origin, options: this.options, leases, isRepeatable, send });
+    const { options, isDerived } = this;
+    return sendPastProxy({
+      origin: url.origin,
+      options,
+      leases: marks.leases,
+      isDerived,
+      isRepeatable,
+      send,
+    });
   }
 
   /** Sends a request with headers that must not follow a redirect to another origin. */

@@ -197,3 +197,11 @@ export async function usedWhenIdle(rq: RateQueue, resource: string): Promise<Rec
   assert.ok(stats);
   return Object.fromEntries(Object.entries(stats.limits).map(([name, limit]) => [name, limit.used]));
 }
+
+export function setEnvironment(t: TestContext, variables: Record<string, string>): void {
+  const before = process.env;
+  process.env = variables;
+  t.after(() => {
+    process.env = before;
+  });
+}

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { text } from "node:stream/consumers";
 import { type TestContext, test } from "node:test";
 import type { Fetch } from "../src/index.js";
-import { BINARY, serve, start, startNode, until, usedWhenIdle } from "./harness.js";
+import { BINARY, serve, setEnvironment, start, startNode, until, usedWhenIdle } from "./harness.js";
 import { CHAT, ONE_CALL, openShop, outcome, post } from "./shop.js";
 
 const node = await startNode();
@@ -64,16 +64,17 @@ test("the proxy learns the tenant, and the request is billed once", async (t) =>
 });
 
 test("a client and a proxy with the same resource take one lease", async (t) => {
-  const { rq, name, url, rows } = await openShop(t, node.url, { budgets: [] });
+  const { rq, name, url } = await openShop(t, node.url, { prices: {}, budgets: [] });
   await rq.resources.patch(name, { limits: { single: { kind: "concurrency", quota: 1 } } });
   const proxy = await startProxy(url, name);
-  const send = () => outcome(rq.fetch(name)(proxy + CHAT, { ...post(), signal: AbortSignal.timeout(20_000) }));
+  setEnvironment(t, { OPENAI_BASE_URL: `${proxy}/v1` });
+  using _ = rq.install({ "https://api.openai.com": name });
+  const send = () => outcome(fetch(proxy + CHAT, { ...post(), signal: AbortSignal.timeout(20_000) }));
   assert.deepEqual(await Promise.all([send(), send(), send()]), ["200", "200", "200"]);
   await usedWhenIdle(rq, name);
-  assert.deepEqual(
-    (await rows()).map(({ leases, spend }) => [leases, spend]),
-    [[3, 3 * ONE_CALL]],
-  );
+  let leases = 0;
+  for await (const row of rq.dailyUsage({ prefix: name })) leases += row.leases;
+  assert.equal(leases, 3);
 });
 
 test("the first request names its tenant to a proxy that does not need it", async (t) => {
@@ -89,13 +90,13 @@ test("the first request names its tenant to a proxy that does not need it", asyn
   assert.equal(provider.requests[0]?.headers["tenant-withheld"], undefined);
 });
 
-test("only a request that can be resent and uses plain HTTP is marked", async (t) => {
+test("only a request that has a tenant, can be resent and uses plain HTTP is marked", async (t) => {
   const { rq, name, url } = await openShop(t, node.url, { prices: {}, budgets: [] });
   const fetch: Fetch = async (_, init) => Response.json(new Headers(init?.headers).has("tenant-withheld"));
   const isMarked = async (to: string, options: object, body: BodyInit = "") =>
     (await rq.fetch(name, { ...options, fetch })(to, { method: "POST", body })).json();
   assert.equal(await isMarked(url, { lane }), true);
-  assert.equal(await isMarked(url, {}), true);
+  assert.equal(await isMarked(url, {}), false);
   assert.equal(await isMarked(url, { lane }, new Blob(["upload"]).stream()), false);
   assert.equal(await isMarked(url.replace("http", "https"), { lane }), false);
 });

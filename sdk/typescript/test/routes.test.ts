@@ -5,7 +5,7 @@ import { type TestContext, test } from "node:test";
 import { ConfigurationError, type Fetch, type Resource, type ResourceFunction } from "../src/index.js";
 import { detect } from "../src/providers/profile.js";
 import { checkPrefix, UrlTable } from "../src/url-table.js";
-import { conformance, connect, NOWHERE, startNode, usedWhenIdle } from "./harness.js";
+import { conformance, connect, NOWHERE, setEnvironment, startNode, usedWhenIdle } from "./harness.js";
 import { CHAT, COMPLETION, outcome, post } from "./shop.js";
 
 const cases = conformance<{
@@ -40,14 +40,6 @@ async function setUp(t: TestContext, prefix: string, limits: Resource["limits"] 
   const fetch = t.mock.fn(respond);
   const onRelease = ({ resource }: { resource: string }) => leased.push(resource.slice(prefix.length + 1));
   return { rq, warnings, leased, sent: fetch.mock, options: { fetch, onRelease } };
-}
-
-function setEnvironment(t: TestContext, variables: Record<string, string>): void {
-  const before = process.env;
-  process.env = variables;
-  t.after(() => {
-    process.env = before;
-  });
 }
 
 test("the model that fills a name", async (t) => {

@@ -89,6 +89,8 @@ class Attempt:
         """The same request with its provider's profile, for a resource that counts tokens."""
         self.is_undetected = False
         """True while the load is 1 only because no provider was named or detected."""
+        self.is_derived = False
+        """True if the URL only stands for an installed one, such as that in ``OPENAI_BASE_URL``, which may be the proxy's."""
         self._given = load
         model = None
         if has_model(resource):

@@ -127,7 +127,9 @@ class Outgoing:
             return False
         options = self._terms.options
         is_named = options["lane"] is not None or options.get("priority") is not None or bool(options.get("metadata"))
-        return is_named or self._is_marked or any(layer.lease for layer in (*layers.outer(), self._layer()))
+        if is_named or self._is_marked or (self.attempt is not None and self.attempt.is_derived):
+            return True
+        return any(layer.pays for layer in (*layers.outer(), self._layer()))
 
     def error_bytes(self, status: int) -> int:
         """Returns how many bytes of the response's body :meth:`repeats` needs."""

@@ -153,6 +153,7 @@ class Policy:
         load = None if self._load is None else _limited.load_of(self._load, (original,), {})
         attempt = Attempt(request, with_lane(template, terms.options["lane"]), load, terms, for_tokens=for_tokens)
         attempt.is_undetected = is_undetected and load is None
+        attempt.is_derived = self._global_url is not None
         return Outgoing(self.key, url, original.headers, found, terms, attempt)
 
     def _provider_for_tokens(self, url: str) -> str:
