@@ -11,7 +11,7 @@ use super::activity::{Activity, Counts, RECENT_S, Tally};
 use super::gaps::Gaps;
 use super::history::History;
 use super::lanes::GrantedIn;
-use super::minute::{Minute, Troubles};
+use super::minute::{MINUTE_S, Minute, Troubles};
 use super::pinned::Pinned;
 use super::usage::Used;
 use crate::telemetry::fast::FastCounts;
@@ -51,6 +51,8 @@ pub(super) struct Activities {
     pub(super) has_recent: bool,
     /// Counts from before this second were lost through a restart or an eviction.
     pub(super) lost_until: u64,
+    /// The second of the last event of any resource.
+    last_event_s: u64,
     /// The second of the last cleanup.
     pruned_s: u64,
 }
@@ -187,6 +189,7 @@ impl Activities {
         if let Some(activity) = self.by_resource.get_mut(name) {
             activity.busy.add(second);
             activity.minute.last_event = Some(second);
+            self.last_event_s = self.last_event_s.max(second);
         }
     }
 
@@ -202,6 +205,9 @@ impl Activities {
     }
 
     pub(super) fn last_minute(&self, second: u64) -> Vec<(ResourceName, Minute)> {
+        if self.last_event_s + MINUTE_S <= second {
+            return Vec::new();
+        }
         let all = self.by_resource.iter();
         all.filter_map(|(name, it)| it.last_minute(second).map(|minute| (name.clone(), minute)))
             .collect()

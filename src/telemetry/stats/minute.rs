@@ -8,7 +8,7 @@ use ratequeue_limiter::ResourceName;
 use super::Stats;
 use super::activity::Second;
 
-pub const MINUTE_S: u64 = 60;
+pub(super) const MINUTE_S: u64 = 60;
 
 /// The failures and the longest wait in one or more seconds.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
