@@ -19,6 +19,8 @@ import { feedbackFields, type Report } from "./reports.js";
 import type { ResourceCache } from "./resource-cache.js";
 import { after } from "./time.js";
 import type { Billed, Cost, Load } from "./types.js";
+import { HAS_UNDICI } from "./undici/index.js";
+import { Departure } from "./undici/request.js";
 import { isUnsent } from "./unsent.js";
 import { outliveRequest } from "./workerd.js";
 
@@ -84,17 +86,20 @@ export class Exchange implements Work {
   /** A body that the request's own signal aborts was closed by the application, and is no failure. */
   async run(upstream: Upstream): Promise<Response> {
     const { signal } = this.options;
-    const { format, provider } = this.plan.endpoint;
+    const { format, provider, url } = this.plan.endpoint;
     const usesLimits = format !== undefined || provider.headers.length > 0;
     if (usesLimits && !this.lease.grant.releaseLocal)
       this.#ready = this.context.cache.refresh(this.plan.resource);
 
+    const departure = signal && HAS_UNDICI ? new Departure() : undefined;
+    const send = () => this.#send(upstream);
     let response: Response;
     try {
       // With an aborted signal, `fetch` only throws its own kind of error.
       this.#isSent = !signal?.aborted;
-      response = await this.#send(upstream);
+      response = await (departure ? departure.watch(url, send) : send());
     } catch (error) {
+      if (signal?.aborted && departure?.recall()) this.#isSent = false;
       await this.#end(isUnsent(error) ? "unsent" : "broken");
       throw error;
     }

@@ -1,9 +1,11 @@
 /** The measured and the estimated part of each request's bill, and work that needs a price. */
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { type AddressInfo, createServer, type Socket } from "node:net";
 import { test } from "node:test";
 import OpenAI from "openai-current";
-import { startNode, startProvider } from "./harness.js";
+import { startNode, startProvider, until } from "./harness.js";
 import { apiKey, chat, SDKS, text } from "./sdks.js";
 import { CHAT, COMPLETION, json, ONE_CALL, openShop, outcome, PRICES, post, stream } from "./shop.js";
 
@@ -144,4 +146,33 @@ test("a background response needs a maximum, which is billed as an estimate", as
   assert.match(await send({}), /^400 .*max_output_tokens/);
   assert.equal(await send({ max_output_tokens: 700 }), "200");
   assert.deepEqual([await invoice(), provider.requests.length], [{ measured: 0, estimated: 7010 }, 1]);
+});
+
+test("a request that is aborted while it connects is free, and one that was sent is an estimate", async (t) => {
+  const { rq, name, url, provider, invoice } = await openShop(t, node.url);
+  const abortAt = async (to: string, isReady: () => boolean) => {
+    const controller = new AbortController();
+    const sent = rq.fetch(name, { lane })(to + CHAT, { ...post(), signal: controller.signal });
+    await until(isReady);
+    controller.abort();
+    await assert.rejects(sent, { name: "AbortError" });
+    return invoice();
+  };
+
+  // This server never responds to the TLS handshake.
+  const sockets: Socket[] = [];
+  const silent = createServer((socket) => sockets.push(socket)).listen(0, "127.0.0.1");
+  t.after(() => {
+    for (const socket of sockets) socket.destroy();
+    silent.close();
+  });
+  await once(silent, "listening");
+  const { port } = silent.address() as AddressInfo;
+  assert.deepEqual(await abortAt(`https://127.0.0.1:${port}`, () => sockets.length > 0), {
+    measured: 0,
+    estimated: 0,
+  });
+
+  provider.respond = () => {};
+  assert.ok((await abortAt(url, () => provider.requests.length > 0)).estimated > 0);
 });

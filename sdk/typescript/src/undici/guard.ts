@@ -12,11 +12,8 @@ import { ConfigurationError } from "../errors.js";
 import { activeMarks } from "../marks.js";
 import { processWide } from "../process-wide.js";
 import { restoreHook } from "./hook.js";
-import { type DispatchOptions, type Find, targetOf } from "./types.js";
-
-interface UndiciRequest extends DispatchOptions {
-  aborted: boolean;
-}
+import { beforeWrite, type UndiciRequest } from "./request.js";
+import { type Find, targetOf } from "./types.js";
 
 export interface Permit {
   origin: string;
@@ -72,6 +69,7 @@ function check(request: UndiciRequest, find: Find): void {
   const onEscape = find(url)?.onEscape;
   if (!onEscape) return;
   const { origin } = new URL(url);
+  // A request that was aborted during its wait has no permit any more, and must not take that of another.
   beforeWrite(request, () => {
     if (claimPermit(request, origin)) return;
     restoreHook();
@@ -81,20 +79,6 @@ function check(request: UndiciRequest, find: Find): void {
     );
     onEscape(error.message);
     throw error;
-  });
-}
-
-/**
- * Calls `callback` when the request has a connection, and fails the request if that throws. Only then does undici
- * learn of an abort during the wait. Such a request has no permit any more, and must not take that of another.
- */
-function beforeWrite(request: UndiciRequest, callback: () => void): void {
-  const name = "onRequestStart" in request ? "onRequestStart" : "onConnect";
-  const start = Reflect.get(request, name);
-  Reflect.set(request, name, (...given: unknown[]) => {
-    Reflect.deleteProperty(request, name);
-    Reflect.apply(start, request, given);
-    if (!request.aborted) callback();
   });
 }
 
