@@ -62,6 +62,7 @@ impl Members {
     /// Returns the bytes that follow the object, once it is complete.
     pub fn push<'a>(&mut self, mut bytes: &'a [u8]) -> Option<&'a [u8]> {
         loop {
+            bytes = self.pass_plain(bytes);
             match (self.state, bytes.first()) {
                 (State::Complete, _) => return Some(bytes),
                 (State::NotAnObject, _) | (_, None) => return None,
@@ -80,6 +81,24 @@ impl Members {
         (self.state, self.text, self.nodes) = (State::Start, Vec::new(), 0);
         (self.depth, self.in_string, self.escaped, self.drops_string) = (0, false, false, false);
         (state == State::Complete).then_some(Value::Object(found))
+    }
+
+    /// Consumes the leading bytes for which [`Self::step`] would change no state, and returns the rest.
+    fn pass_plain<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
+        let end = if self.in_string && !self.escaped {
+            memchr::memchr2(b'"', b'\\', bytes)
+        } else if !self.in_string && self.state == State::Skip && self.depth > 0 {
+            bytes.iter().position(|byte| matches!(byte, b'"' | b'[' | b']' | b'{' | b'}'))
+        } else {
+            return bytes;
+        };
+        let is_kept = self.state != State::Skip && !self.drops_string;
+        let most = if is_kept { self.member_bytes_max - self.text.len() } else { usize::MAX };
+        let (plain, rest) = bytes.split_at(end.unwrap_or(bytes.len()).min(most));
+        if is_kept {
+            self.text.extend_from_slice(plain);
+        }
+        rest
     }
 
     fn step(&mut self, byte: u8) {
@@ -173,4 +192,54 @@ pub fn parse_count(text: &str) -> Option<u64> {
 
 pub fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::seq::IndexedRandom;
+    use rand::{RngExt, SeedableRng};
+    use serde_json::json;
+
+    use super::*;
+
+    fn random_value(rng: &mut StdRng, depth: u32) -> Value {
+        let parts = ["\"", "\\", "{", "]", ",", ":", "\n", "é", "a long run of plain text"];
+        let text = |rng: &mut StdRng| -> String {
+            (0..rng.random_range(0..8)).map(|_| *parts.choose(rng).unwrap()).collect()
+        };
+        let size = 0..rng.random_range(0..4);
+        match rng.random_range(0..if depth == 0 { 2 } else { 4 }) {
+            0 => rng.random::<u32>().into(),
+            1 => text(rng).into(),
+            2 => size.map(|_| random_value(rng, depth - 1)).collect(),
+            _ => size.map(|_| (text(rng), random_value(rng, depth - 1))).collect(),
+        }
+    }
+
+    fn read(body: &Value, member_bytes_max: usize, chunk: usize) -> Option<Value> {
+        let mut members = Members::new(["b", "d"].into_iter(), member_bytes_max);
+        body.to_string().as_bytes().chunks(chunk).for_each(|part| _ = members.push(part));
+        members.take()
+    }
+
+    #[test]
+    fn selects_the_same_members_as_a_parser_however_the_text_is_cut() {
+        for seed in 0..500 {
+            let rng = &mut StdRng::seed_from_u64(seed);
+            let [a, b, c, d] = [(); 4].map(|()| random_value(rng, 3));
+            let body = json!({"a": a, "b": b, "c": c, "d": d});
+            for chunk in [1, 7, usize::MAX] {
+                assert_eq!(read(&body, usize::MAX, chunk), Some(json!({"b": b, "d": d})), "{seed}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_large_member_loses_its_long_string_or_is_skipped() {
+        let body = json!({"b": ["x".repeat(100), 1], "d": vec![1; 100]});
+        for chunk in [1, 7, usize::MAX] {
+            assert_eq!(read(&body, 50, chunk), Some(json!({"b": ["", 1]})));
+        }
+    }
 }

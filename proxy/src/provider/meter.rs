@@ -189,9 +189,10 @@ impl Parser {
                 bytes
             }
             Framing::Lines | Framing::JsonLines => {
-                let mut parts = bytes.splitn(2, |byte| matches!(byte, b'\r' | b'\n'));
-                self.continue_line(parts.next().unwrap_or_default());
-                parts.next().inspect(|_| self.end_line()).unwrap_or_default()
+                let end = memchr::memchr2(b'\r', b'\n', bytes).unwrap_or(bytes.len());
+                let (line, rest) = bytes.split_at(end);
+                self.continue_line(line);
+                rest.get(1..).inspect(|_| self.end_line()).unwrap_or_default()
             }
             Framing::Unknown | Framing::Array => match (self.framing, bytes.trim_ascii_start()) {
                 (_, []) => &[],
