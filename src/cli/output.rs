@@ -81,24 +81,66 @@ pub fn json(value: &impl Serialize) -> String {
     escape_json(&serde_json::to_string_pretty(value).unwrap_or_default()) + "\n"
 }
 
-/// Formats a table with aligned columns. Control characters are escaped, because names and metadata
-/// come from clients.
+/// Formats a table with aligned columns.
 pub fn table(titles: &[&str], rows: &[Vec<String>]) -> String {
-    let titles: Vec<String> = titles.iter().map(|title| (*title).to_owned()).collect();
-    let rows: Vec<Vec<String>> =
-        rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
-    let all = || std::iter::once(&titles).chain(&rows);
+    let mut table = Table::new(titles);
+    rows.iter().for_each(|row| table.push(row));
+    table.finish()
+}
 
-    let width = |column: usize| {
-        all().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max()
-    };
-    let widths: Vec<usize> =
-        (0..titles.len()).map(|column| width(column).unwrap_or_default()).collect();
-    let line = |row: &Vec<String>| {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
-    };
-    all().map(line).collect()
+/// A table that keeps only the text of its rows. Control characters are escaped, because names and
+/// metadata come from clients.
+pub struct Table {
+    /// The rows as lines, with tabs between the cells.
+    text: String,
+    /// The width of each column, unless it is hidden.
+    widths: Vec<Option<usize>>,
+}
+
+impl Table {
+    pub fn new(titles: &[impl AsRef<str>]) -> Self {
+        let mut table = Self { text: String::new(), widths: vec![Some(0); titles.len()] };
+        table.push(titles);
+        table
+    }
+
+    pub fn push(&mut self, cells: &[impl AsRef<str>]) {
+        for (cell, width) in cells.iter().zip(&mut self.widths) {
+            let cell = printable(cell.as_ref());
+            *width = width.map(|width| width.max(cell.chars().count()));
+            self.text.extend([&cell, "\t"]);
+        }
+        self.text.push('\n');
+    }
+
+    pub fn hide(&mut self, column: usize) {
+        self.widths.get_mut(column).map(Option::take);
+    }
+
+    pub fn finish(self) -> String {
+        let line = |row: &str| {
+            let cells = row.split('\t').zip(&self.widths);
+            let cells = cells
+                .filter_map(|(cell, width)| Some(format!("{cell:width$}  ", width = (*width)?)));
+            cells.collect::<String>().trim_end().to_owned() + "\n"
+        };
+        self.text.lines().map(line).collect()
+    }
+}
+
+/// The text of [`json`] for a list whose items are not kept.
+#[derive(Default)]
+pub struct JsonList(String);
+
+impl JsonList {
+    pub fn push(&mut self, item: &impl Serialize) {
+        self.0 += if self.0.is_empty() { "[\n  " } else { ",\n  " };
+        self.0 += &json(item).trim_end().replace('\n', "\n  ");
+    }
+
+    pub fn finish(self) -> String {
+        if self.0.is_empty() { "[]\n".to_owned() } else { self.0 + "\n]\n" }
+    }
 }
 
 /// Formats lines to follow a table, after a blank line. Returns nothing if there are none.
@@ -174,6 +216,16 @@ mod tests {
             ["abc", "x"].map(str::to_owned).to_vec(),
         ];
         assert_eq!(table(&["A", "B", "C"], &rows), "A    B          C\né    long cell\nabc  x\n");
+    }
+
+    #[test]
+    fn a_list_has_the_same_text_item_by_item() {
+        let items = [serde_json::json!({"a": ["x\ny", {}]}), serde_json::json!(1)];
+        for count in 0..=items.len() {
+            let (items, mut list) = (Vec::from_iter(items.iter().take(count)), JsonList::default());
+            items.iter().for_each(|item| list.push(item));
+            assert_eq!(list.finish(), json(&items));
+        }
     }
 
     #[test]

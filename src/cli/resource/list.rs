@@ -3,20 +3,22 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use ratequeue_api::ResourceView;
 use ratequeue_api::client::{Client, ClientError};
-use ratequeue_api::{ResourceView, TemplateView};
-use serde::Serialize;
 
 use super::view::{LIMIT_TITLES, limit_cells};
 use super::{describe_pause, inventory, own};
 use crate::cli::completions::template_names;
 use crate::cli::names::prefix_of;
-use crate::cli::output::{cell, json, notes, print, table};
+use crate::cli::output::{JsonList, Table, cell, notes, print};
 use crate::cli::{Server, failed, resource_name};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
 
 const PAGE_ITEMS: u64 = 500;
+const TITLES: [&str; 3] = ["RESOURCE", "PLACEMENT", "VERSION"];
+/// The columns that appear only if a resource has a value for them.
+const OPTIONAL_TITLES: [&str; 3] = ["TEMPLATE", "PLAN", "OWN"];
 
 /// List resources and their limits
 #[derive(Debug, Args)]
@@ -51,21 +53,19 @@ impl Filter {
     }
 }
 
-/// An item of an export. A template has every field of a resource, and also `instances`.
-#[derive(Serialize)]
-#[serde(untagged)]
-enum Exported<'a> {
-    Resource(&'a ResourceView),
-    Template(&'a TemplateView),
-}
-
 impl List {
     pub async fn run(self) -> Result<Exit, Failed> {
         let client = self.server.client()?;
-        let (mut views, mut missing) = all(&client, &self.filter, usize::MAX).await?;
         let is_wanted = |view: &ResourceView| self.placement.iter().all(|it| view.placement == *it);
-        views.retain(is_wanted);
-        if let Some(wanted) = self.placement.as_ref().filter(|it| views.is_empty() && *it != GLOBAL)
+        let (mut rows, mut export, mut is_empty) = (Rows::new(), JsonList::default(), true);
+        let mut missing = each(&client, &self.filter, usize::MAX, |view| {
+            if is_wanted(&view) {
+                is_empty = false;
+                if self.json { export.push(&view) } else { rows.push(&view) }
+            }
+        })
+        .await?;
+        if let Some(wanted) = self.placement.as_ref().filter(|it| is_empty && *it != GLOBAL)
             && let Ok(cluster) = client.cluster().await
             && !cluster.regions.contains_key(wanted)
         {
@@ -75,46 +75,46 @@ impl List {
             return Err(Failed::new(Exit::Refused, text));
         }
 
-        let mut templates = Vec::new();
         if self.json && self.filter.is_empty() {
-            let (listed, unreachable) = inventory::templates(&client).await.map_err(failed)?;
-            templates.extend(listed.into_iter().filter(|it| is_wanted(it)));
+            let (templates, unreachable) = inventory::templates(&client).await.map_err(failed)?;
+            templates.iter().filter(|it| is_wanted(it)).for_each(|it| export.push(it));
             missing = missing.or(incomplete(unreachable));
         }
-        let items =
-            views.iter().map(Exported::Resource).chain(templates.iter().map(Exported::Template));
-        print(&if self.json { json(&Vec::from_iter(items)) } else { rows(&views) });
+        print(&if self.json { export.finish() } else { rows.finish() });
         missing.map_or(Ok(Exit::Done), Err)
     }
 }
 
-/// Reads pages until there are more than `enough` resources. Also returns an error to report if
-/// regions were unreachable.
-pub async fn all(
+/// Visits resources, a page at a time, until there were more than `enough`. Returns an error to
+/// report if regions were unreachable.
+pub async fn each(
     client: &Client,
     filter: &Filter,
     enough: usize,
-) -> Result<(Vec<ResourceView>, Option<Failed>), Failed> {
+    mut visit: impl FnMut(ResourceView),
+) -> Result<Option<Failed>, Failed> {
     let prefix = filter.prefix.as_deref().and_then(prefix_of);
     let (prefix, template) = (prefix.as_deref(), filter.template.as_deref());
     let page = async |cursor: Option<String>| {
         client.resources_matching(prefix, template, PAGE_ITEMS, cursor.as_deref()).await
     };
-    let (views, missing) = pages(page, enough).await?;
-    let Some(name) = template.filter(|_| views.is_empty() && missing.is_none()) else {
-        return Ok((views, missing));
+    let (count, missing) = pages(page, enough, &mut visit).await?;
+    let Some(name) = template.filter(|_| count == 0 && missing.is_none()) else {
+        return Ok(missing);
     };
     match client.template(name).await {
         Ok(None) => Err(template_not_found(name)),
         Ok(Some(plan)) if plan.pattern.is_none() => {
-            let (mut members, missing) = without_instances(client, usize::MAX).await?;
-            members.retain(|it| {
-                it.plan.as_deref() == template && it.name.starts_with(prefix.unwrap_or_default())
-            });
-            Ok((members, missing))
+            let visit_member = |it: ResourceView| {
+                if it.plan.as_deref() == template && it.name.starts_with(prefix.unwrap_or_default())
+                {
+                    visit(it);
+                }
+            };
+            each_without_instances(client, usize::MAX, visit_member).await
         }
         // A key may be allowed to read some instances, but not their template.
-        Ok(Some(_)) | Err(_) => Ok((views, missing)),
+        Ok(Some(_)) | Err(_) => Ok(None),
     }
 }
 
@@ -124,32 +124,35 @@ pub fn template_not_found(name: &str) -> Failed {
     Failed::new(Exit::Refused, text)
 }
 
-/// Like [`all`], for the resources that are not instances of a template.
-pub async fn without_instances(
+/// Like [`each`], for the resources that are not instances of a template.
+pub async fn each_without_instances(
     client: &Client,
     enough: usize,
-) -> Result<(Vec<ResourceView>, Option<Failed>), Failed> {
+    visit: impl FnMut(ResourceView),
+) -> Result<Option<Failed>, Failed> {
     let page = async |cursor: Option<String>| {
         client.resources_without_instances(PAGE_ITEMS, cursor.as_deref()).await
     };
-    pages(page, enough).await
+    Ok(pages(page, enough, visit).await?.1)
 }
 
+/// Also returns the number of resources.
 async fn pages<F: Future<Output = Result<ratequeue_api::List<ResourceView>, ClientError>>>(
     read: impl Fn(Option<String>) -> F,
     enough: usize,
-) -> Result<(Vec<ResourceView>, Option<Failed>), Failed> {
-    let (mut views, mut cursor, mut unreachable) = (Vec::new(), None, BTreeSet::new());
+    mut visit: impl FnMut(ResourceView),
+) -> Result<(usize, Option<Failed>), Failed> {
+    let (mut count, mut cursor, mut unreachable) = (0, None, BTreeSet::new());
     loop {
         let page = read(cursor).await.map_err(failed)?;
-        views.extend(page.items);
+        count += page.items.len();
+        page.items.into_iter().for_each(&mut visit);
         unreachable.extend(page.unreachable);
         cursor = page.next_cursor;
-        if cursor.is_none() || views.len() > enough {
-            break;
+        if cursor.is_none() || count > enough {
+            return Ok((count, incomplete(unreachable)));
         }
     }
-    Ok((views, incomplete(unreachable)))
 }
 
 /// Returns the error for a list that lacks the items of these regions, if there are any.
@@ -165,31 +168,39 @@ pub fn incomplete(unreachable: BTreeSet<String>) -> Option<Failed> {
     Some(Failed::new(Exit::Failed, text))
 }
 
-/// The cells of the columns that appear only if a resource has a value for them.
-fn inheritance(view: &ResourceView) -> [(&'static str, Option<String>); 3] {
-    let own = Some(view.own.join(",")).filter(|it| own::inherits(view) && !it.is_empty());
-    let template = view.template.clone().or_else(|| view.follows.clone());
-    [("TEMPLATE", template), ("PLAN", view.plan.clone()), ("OWN", own)]
+/// A table with one row per limit.
+struct Rows {
+    table: Table,
+    /// For each of [`OPTIONAL_TITLES`], true if a resource has a value.
+    is_filled: [bool; 3],
+    paused: Vec<String>,
 }
 
-/// Formats one row per limit.
-fn rows(views: &[ResourceView]) -> String {
-    let filled = views.iter().flat_map(inheritance).filter(|(_, value)| value.is_some());
-    let shown: BTreeSet<_> = filled.map(|(title, _)| title).collect();
-    let optional = |view| inheritance(view).into_iter().filter(|(title, _)| shown.contains(title));
-    let mut rows = Vec::new();
-    for view in views {
+impl Rows {
+    fn new() -> Self {
+        let table = Table::new(&[&TITLES[..], &LIMIT_TITLES, &OPTIONAL_TITLES].concat());
+        Self { table, is_filled: [false; 3], paused: Vec::new() }
+    }
+
+    fn push(&mut self, view: &ResourceView) {
+        let own = Some(view.own.join(",")).filter(|it| own::inherits(view) && !it.is_empty());
+        let optional =
+            [view.template.as_ref().or(view.follows.as_ref()), view.plan.as_ref(), own.as_ref()];
+        self.is_filled.iter_mut().zip(optional).for_each(|(is, value)| *is |= value.is_some());
         for (name, limit) in &view.limits {
             let mut row = vec![view.name.clone(), view.placement.clone(), view.version.to_string()];
             row.extend(limit_cells(view, name, limit));
-            row.extend(optional(view).map(|(_, value)| cell(value)));
-            rows.push(row);
+            row.extend(optional.map(cell));
+            self.table.push(&row);
+        }
+        if let Some(pause) = &view.paused {
+            self.paused.push(format!("{}: paused {}", view.name, describe_pause(pause)));
         }
     }
-    let paused = views.iter().filter_map(|view| {
-        Some(format!("{}: paused {}", view.name, describe_pause(view.paused.as_ref()?)))
-    });
-    let mut titles = [&["RESOURCE", "PLACEMENT", "VERSION"], &LIMIT_TITLES[..]].concat();
-    titles.extend(views.first().into_iter().flat_map(optional).map(|(title, _)| title));
-    table(&titles, &rows) + &notes(paused)
+
+    fn finish(mut self) -> String {
+        let columns = (TITLES.len() + LIMIT_TITLES.len()..).zip(self.is_filled);
+        columns.filter(|(_, is_filled)| !is_filled).for_each(|(column, _)| self.table.hide(column));
+        self.table.finish() + &notes(self.paused)
+    }
 }

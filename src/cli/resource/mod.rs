@@ -39,7 +39,7 @@ use ratequeue_api::ResourceView;
 use ratequeue_api::client::Client;
 use ratequeue_api::watch::ResourceStats;
 
-pub use self::list::{Filter, all, incomplete, template_not_found, without_instances};
+pub use self::list::{Filter, each, each_without_instances, incomplete, template_not_found};
 pub use self::pause::describe as describe_pause;
 use super::failed;
 use super::output::{pairs, print, printable};

@@ -86,16 +86,20 @@ async fn select(
     client: &Client,
     filter: &resource::Filter,
 ) -> Result<(Vec<String>, Option<Failed>), Failed> {
-    let (mut views, mut missing) = resource::all(client, filter, RESOURCES_MAX).await?;
-    if views.len() > RESOURCES_MAX {
+    let mut names = Vec::new();
+    let mut missing =
+        resource::each(client, filter, RESOURCES_MAX, |it| names.push(it.name)).await?;
+    if names.len() > RESOURCES_MAX {
         let too_many = format!("more than {RESOURCES_MAX} resources");
         let advice = "`ratequeue template stats NAME` shows the fullest instances of a template";
         if !filter.is_empty() {
             let text = format!("{too_many}: name the ones to show, or use --prefix. {advice}");
             return Err(Failed::new(Exit::Usage, text));
         }
-        (views, missing) = resource::without_instances(client, RESOURCES_MAX).await?;
-        warn(&if views.len() > RESOURCES_MAX {
+        names.clear();
+        missing = resource::each_without_instances(client, RESOURCES_MAX, |it| names.push(it.name))
+            .await?;
+        warn(&if names.len() > RESOURCES_MAX {
             format!(
                 "{too_many}, so only the first {RESOURCES_MAX} are shown, without instances. Use --prefix for others. {advice}"
             )
@@ -103,7 +107,8 @@ async fn select(
             format!("{too_many}, so instances are omitted. {advice}")
         });
     }
-    Ok((views.into_iter().take(RESOURCES_MAX).map(|view| view.name).collect(), missing))
+    names.truncate(RESOURCES_MAX);
+    Ok((names, missing))
 }
 
 const TITLES: [&str; 13] = [

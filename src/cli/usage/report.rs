@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::ValueEnum;
 use ratequeue_api::daily::DailyUsage;
 use ratequeue_input::money;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use crate::cli::names::text_of;
-use crate::cli::output::{cell, json, pairs, printable, table, warn};
+use crate::cli::output::{JsonList, Table, cell, pairs, printable, warn};
 
 /// Maximum number of dimensions with a column in the CSV. Clients choose their names.
 const DIMENSION_COLUMNS_MAX: usize = 64;
@@ -46,19 +46,56 @@ impl Column {
     }
 }
 
+/// Units by dimension, sorted by name. Most rows have two, for which a map would need four times the memory.
+#[derive(Debug, Default)]
+struct Units(Vec<(String, u64)>);
+
+impl Units {
+    fn add(&mut self, more: &BTreeMap<String, u64>) {
+        if self.is_empty() {
+            self.0.reserve_exact(more.len());
+        }
+        for (name, units) in more {
+            let at = self.0.partition_point(|(known, _)| known < name);
+            match self.0.get_mut(at).filter(|(known, _)| known == name) {
+                Some((_, sum)) => *sum = sum.saturating_add(*units),
+                None => self.0.insert(at, (name.clone(), *units)),
+            }
+        }
+    }
+
+    fn get(&self, name: &str) -> u64 {
+        self.iter().find(|(known, _)| *known == name).map_or(0, |(_, units)| *units)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&String, &u64)> {
+        self.0.iter().map(|(name, units)| (name, units))
+    }
+}
+
+impl Serialize for Units {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.iter())
+    }
+}
+
 #[derive(Debug, Default, Serialize)]
 struct Sum {
     leases: u64,
     used: u64,
-    dimensions: BTreeMap<String, u64>,
+    dimensions: Units,
     #[serde(skip_serializing_if = "Option::is_none")]
     spend: Option<u64>,
     estimated: u64,
     /// `None` without spend, or if it is unknown for any row.
     #[serde(skip_serializing_if = "Option::is_none")]
     estimated_spend: Option<u64>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    billed: BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "Units::is_empty")]
+    billed: Units,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     unpriced: BTreeSet<String>,
 }
@@ -75,13 +112,8 @@ impl Sum {
                 before.zip(row.estimated_spend).map(|(a, b)| a.saturating_add(b));
             add(self.spend.get_or_insert(0), spend);
         }
-        for (sums, more) in
-            [(&mut self.dimensions, &row.dimensions), (&mut self.billed, &row.billed)]
-        {
-            for (name, units) in more {
-                add(sums.entry(name.clone()).or_default(), *units);
-            }
-        }
+        self.dimensions.add(&row.dimensions);
+        self.billed.add(&row.billed);
         self.unpriced.extend(row.unpriced.iter().cloned());
     }
 
@@ -103,7 +135,7 @@ impl Sum {
 #[derive(Debug)]
 pub struct Report {
     by: Vec<Column>,
-    sums: BTreeMap<Vec<String>, Sum>,
+    sums: BTreeMap<Vec<String>, Box<Sum>>,
     total: Sum,
 }
 
@@ -133,30 +165,28 @@ impl Report {
         let has_estimate = self.total.spend.is_some() && self.total.estimated_spend != Some(0);
         let (has_billed, has_unpriced) = (!self.total.billed.is_empty(), self.has_unpriced());
         // The total omits the units, because those of different resources do not add up.
-        let row =
-            |mut cells: Vec<String>, sum: &Sum, show: fn(&BTreeMap<String, u64>) -> String| {
-                cells.resize(self.by.len(), String::new());
-                cells.extend(sum.counts());
-                cells.extend([cell(sum.spend.map(money::show)), show(&sum.dimensions)]);
-                cells.extend(has_estimate.then(|| cell(sum.estimate(money::show))));
-                cells.extend(has_billed.then(|| show(&sum.billed)));
-                cells.extend(has_unpriced.then(|| cell(sum.unpriced(","))));
-                cells
-            };
-        let mut rows = Vec::new();
-        for (key, sum) in &self.sums {
-            let names = key.iter().map(|name| text_of(name)).collect();
-            rows.push(row(names, sum, |units| pairs(units)));
-        }
-        if rows.len() > 1 {
-            rows.push(row(vec!["(total)".to_owned()], &self.total, |_| String::new()));
-        }
+        let row = |mut cells: Vec<String>, sum: &Sum, show: fn(&Units) -> String| {
+            cells.resize(self.by.len(), String::new());
+            cells.extend(sum.counts());
+            cells.extend([cell(sum.spend.map(money::show)), show(&sum.dimensions)]);
+            cells.extend(has_estimate.then(|| cell(sum.estimate(money::show))));
+            cells.extend(has_billed.then(|| show(&sum.billed)));
+            cells.extend(has_unpriced.then(|| cell(sum.unpriced(","))));
+            cells
+        };
         let titles = self.key_titles().chain(SUM_TITLES).chain(["dimensions"]);
         let titles = titles.chain(has_estimate.then_some(ESTIMATED_SPEND));
         let titles = titles.chain(has_billed.then_some("billed"));
         let titles = titles.chain(has_unpriced.then_some(UNPRICED));
-        let titles: Vec<String> = titles.map(str::to_uppercase).collect();
-        table(&titles.iter().map(String::as_str).collect::<Vec<_>>(), &rows)
+        let mut table = Table::new(&titles.map(str::to_uppercase).collect::<Vec<_>>());
+        for (key, sum) in &self.sums {
+            let names = key.iter().map(|name| text_of(name)).collect();
+            table.push(&row(names, sum, |units| pairs(units.iter())));
+        }
+        if self.sums.len() > 1 {
+            table.push(&row(vec!["(total)".to_owned()], &self.total, |_| String::new()));
+        }
+        table.finish()
     }
 
     /// Formats the rows of the API, without the columns that were summed over.
@@ -168,9 +198,11 @@ impl Report {
             #[serde(flatten)]
             sum: &'a Sum,
         }
-        let rows = self.sums.iter();
-        let rows = rows.map(|(key, sum)| Row { key: self.key_titles().zip(key).collect(), sum });
-        json(&rows.collect::<Vec<_>>())
+        let mut list = JsonList::default();
+        for (key, sum) in &self.sums {
+            list.push(&Row { key: self.key_titles().zip(key).collect(), sum });
+        }
+        list.finish()
     }
 
     pub fn csv(&self) -> String {
@@ -182,7 +214,7 @@ impl Report {
         titles.extend(self.has_unpriced().then(|| UNPRICED.to_owned()));
         let mut text = csv_line(titles);
         self.warn_of_numeric_names();
-        let units = |of: &BTreeMap<String, u64>, name: &str| of.get(name).unwrap_or(&0).to_string();
+        let units = |of: &Units, name: &str| of.get(name).to_string();
         for (key, sum) in &self.sums {
             let mut cells = key.clone();
             cells.extend(sum.counts());
@@ -214,7 +246,7 @@ impl Report {
 }
 
 /// Returns the dimensions that get a column in the CSV.
-fn largest(totals: &BTreeMap<String, u64>) -> BTreeSet<&String> {
+fn largest(totals: &Units) -> BTreeSet<&String> {
     let mut all: Vec<_> = totals.iter().collect();
     if all.len() > DIMENSION_COLUMNS_MAX {
         warn(&format!(
