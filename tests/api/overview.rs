@@ -22,7 +22,7 @@ async fn the_overview_filters_and_sorts_by_the_present_state() {
         client.put(&format!("/v1/resources/{name}"), body).await.is(201);
     }
     client.define("users", json!({"match": "user:*", "limits": concurrency(2)})).await;
-    for name in ["full", "queue", "user:M%C3%BCller"] {
+    for name in ["full", "queue", "user:M%25C3%25BCller"] {
         client.granted(name, json!({})).await;
     }
     let acquire = "/v1/resources/queue/acquire";

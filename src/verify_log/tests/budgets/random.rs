@@ -214,6 +214,7 @@ impl History {
                     counted_window_ms,
                     basis,
                     details,
+                    if_waiting: false,
                 })
             }
         }
