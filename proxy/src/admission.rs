@@ -59,11 +59,9 @@ pub async fn is_leased_by_client(proxy: &Proxy, resource: &str, options: &Option
     if all_down_until(proxy).is_some() {
         return false;
     }
-    let read = Box::pin(tokio::time::timeout(LEASE_READ, proxy.client.lease(id)));
+    let read = Box::pin(tokio::time::timeout(LEASE_READ, proxy.client.lease_state(id)));
     let Ok(Ok(lease)) = read.await else { return false };
-    lease.state == LeaseState::Held
-        && lease.resource == resource
-        && lease.lane.as_deref().unwrap_or("default") == options.place.lane_or_default()
+    lease.state == LeaseState::Held && lease.resource == resource
 }
 
 /// Admits a request. Returns `None` if it needs no permit, because its resource stands for a model

@@ -40,7 +40,7 @@ pub struct Options {
     pub metadata: BTreeMap<String, String>,
     /// Set if the client's own lease pays for the request: the budgets that it has charged.
     pub paid: Option<Vec<String>>,
-    /// The ids of the client's own leases, by resource.
+    /// The ids of the client's own leases, by resource. Empty if they are in another lane than `place`.
     pub leases: BTreeMap<String, String>,
     /// The longest time in the queue.
     pub wait: Duration,
@@ -54,11 +54,13 @@ impl Options {
             args.wait.unwrap_or(if headers.contains_key(FETCH_MODE) { FETCH_WAIT } else { WAIT });
         let headers = if args.ignore_headers { &HeaderMap::new() } else { headers };
         let place = Place { priority: priority(args, headers)?, lane: lane(args, headers)? };
+        let has_own_lane = args.lane.is_some() && !headers.contains_key(LANE);
         Ok(Self {
             place,
             metadata: metadata(headers)?,
             paid: json(headers, PAID, "RateQueue-Paid must be one JSON array of budgets' names")?,
             leases: json(headers, LEASES, "RateQueue-Leases must be one JSON object of lease ids")?
+                .filter(|_| !has_own_lane)
                 .unwrap_or_default(),
             wait,
             tries_in_outage: args.wait.is_none(),

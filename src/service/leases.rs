@@ -104,7 +104,8 @@ impl LeaseCursor {
 }
 
 impl Service {
-    /// Reads a lease. While it is waiting, waits up to `hold` for that to change.
+    /// Reads a lease. While it is waiting, waits up to `hold` for that to change. Another key's
+    /// lease needs `action` on its resource.
     ///
     /// # Errors
     /// The lease does not exist or was evicted, or its group is unavailable.
@@ -113,12 +114,13 @@ impl Service {
         group: &str,
         lease: LeaseId,
         hold: Duration,
+        action: Action,
         context: &RequestContext,
     ) -> Attempt<LeaseView> {
         let router = Router::new(&self.node, context, RequestKind::Read)?;
         let (caller, until) = (&context.caller, Instant::now() + hold);
         let read_once = async |group: &Group| {
-            if !authorize(group, lease, caller, Action::Read).await? {
+            if !authorize(group, lease, caller, action).await? {
                 return Ok((self.observe(group, lease, caller, until).await?, None));
             }
             let mut guard = if hold.is_zero() {
@@ -135,7 +137,7 @@ impl Service {
         };
         let permit = Permit { lease, owner: caller.key_id() };
         let read = async |group: Group| {
-            permit.run(&self.node, &group, (caller, Action::Read), || read_once(&group)).await
+            permit.run(&self.node, &group, (caller, action), || read_once(&group)).await
         };
 
         for _ in 0..REFRESHES_MAX {

@@ -4,7 +4,10 @@ use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 
 use super::budgets::{spent, start_with_budget};
-use super::setup::{DEAD_URL, ProxyProcess, RESOURCE, Setup, USAGE, assert_rejected, send};
+use super::setup::{
+    DEAD_URL, ProxyProcess, RESOURCE, Setup, USAGE, Upstream, assert_rejected, send,
+};
+use crate::harness::{InProcessNode, concurrency};
 
 /// Asserts that the proxy rejects a request for the lack of `field`, and names the remedy.
 async fn assert_missing(request: RequestBuilder, field: &str, remedy: &str) {
@@ -123,6 +126,7 @@ async fn only_a_held_lease_of_the_same_resource_and_lane_replaces_that_of_the_pr
     let (foreign, other) = (hold(&elsewhere, RESOURCE).await, hold(&setup, "other").await);
     let (node, flags) = (setup.node.url(), ["--ignore-headers"]);
     let wary = ProxyProcess::start(&node, &setup.upstream.url, "llm/m", &flags).await;
+    let in_lane = ProxyProcess::start(&node, &setup.upstream.url, "llm/m", &["--lane", "a"]).await;
 
     paid_in_response(&setup, under(&setup.proxy, &own)).await;
     assert_eq!(setup.node.client.stats(RESOURCE).await["limits"]["tokens"]["used"], 1);
@@ -131,7 +135,7 @@ async fn only_a_held_lease_of_the_same_resource_and_lane_replaces_that_of_the_pr
         under(&setup.proxy, &foreign),
         under(&setup.proxy, &other),
         under(&setup.proxy, "no id"),
-        under(&setup.proxy, &own).header("RateQueue-Lane", "acme"),
+        under(&in_lane, &own),
         under(&wary, &own),
     ];
     for request in counted {
@@ -143,4 +147,28 @@ async fn only_a_held_lease_of_the_same_resource_and_lane_replaces_that_of_the_pr
 
     let invalid = setup.proxy.chat().header("RateQueue-Leases", own);
     assert_rejected(invalid, 400, "bad-request", false).await;
+}
+
+#[tokio::test]
+async fn the_lease_may_be_of_another_key_which_reveals_only_its_state() {
+    let (node, upstream) = (InProcessNode::with_keys().await, Upstream::start().await);
+    node.client.create("r", concurrency(1)).await;
+    let key = json!({"name": "proxy", "scopes": [{"action": "acquire"}]});
+    let key = node.client.post("/v1/keys", key).await;
+    let flags = ["--wait", "1s", "--api-key", key.is(201).str("key")];
+    let proxy = ProxyProcess::start(&node.url(), &upstream.url, "r", &flags).await;
+    let worker = node.client.scoped("acquire", &["r"]).await;
+    let lease = worker.granted("r", json!({"lane": "acme"})).await;
+    let id = lease.str("id");
+
+    let response = send(proxy.chat().header("RateQueue-Leases", json!({"r": id}).to_string()));
+    upstream.next().await.1.respond(200, "", USAGE).await;
+    assert_eq!(response.await.unwrap().status(), 200);
+
+    let (path, peer) = (format!("/v1/leases/{id}"), node.client.with_key(key.str("key")));
+    let state_only = format!("{path}?state_only=true");
+    let expected = json!({"id": id, "resource": "r", "state": "held"});
+    assert_eq!(peer.get(&state_only).await.is(200).body, expected);
+    peer.get(&path).await.is(404);
+    node.client.scoped("acquire", &["other"]).await.get(&state_only).await.is(404);
 }

@@ -138,4 +138,10 @@ impl Client {
     pub async fn lease(&self, id: &str) -> Result<Lease, ClientError> {
         self.get(&format!("/v1/leases/{}", path::segment(id))).await
     }
+
+    /// Returns only the id, the resource and the state of a lease. That may be another key's, if this
+    /// one can acquire the same resource.
+    pub async fn lease_state(&self, id: &str) -> Result<Lease, ClientError> {
+        self.get(&format!("/v1/leases/{}?state_only=true", path::segment(id))).await
+    }
 }

@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::response::Response;
 use ratequeue_api::caps::{CURSOR_LEN_MAX, HOLD_MS_MAX, PAGE_ITEMS_DEFAULT, PAGE_ITEMS_MAX};
 use ratequeue_api::{ExtendRequest, Lease, List, ReleaseRequest, Released};
-use ratequeue_limiter::{Basis, Extend, Phase, Release, TtlMs};
+use ratequeue_limiter::{Action, Basis, Extend, Phase, Release, TtlMs};
 use serde::Deserialize;
 
 use super::respond;
@@ -26,6 +26,10 @@ pub struct GetParams {
     #[serde(default)]
     #[param(maximum = 30000)]
     wait_ms: u64,
+    /// Returns only `id`, `resource` and `state`. For another key's lease, this needs `acquire`
+    /// instead of `read`.
+    #[serde(default)]
+    state_only: bool,
 }
 
 /// Get a lease
@@ -52,8 +56,16 @@ pub async fn get(
     }
 
     let hold = Duration::from_millis(params.wait_ms);
-    let routed = service.get_lease(&lease.group, lease.id, hold, &request.into_context()).await?;
-    Ok(respond(routed, |view, group| json_response(&convert::lease(&view, group, true))))
+    let action = if params.state_only { Action::Acquire } else { Action::Read };
+    let context = request.into_context();
+    let routed = service.get_lease(&lease.group, lease.id, hold, action, &context).await?;
+    Ok(respond(routed, |view, group| {
+        let lease = convert::lease(&view, group, true);
+        match params.state_only {
+            true => json_response(&Lease::new(lease.id, lease.resource, lease.state)),
+            false => json_response(&lease),
+        }
+    }))
 }
 
 /// Release a lease
