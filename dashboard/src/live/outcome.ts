@@ -1,7 +1,7 @@
 // Sends writes, and keeps the result of the last one for display.
 
 import { signal } from "@preact/signals";
-import { ApiError, call, idempotencyKey } from "../api/client.ts";
+import { ApiError, call, idempotencyKey, query } from "../api/client.ts";
 import { pageOf, parseRoute } from "../router.ts";
 
 interface Outcome {
@@ -22,26 +22,34 @@ interface DiscardPrompt {
 /** Set while a write waits for the user's consent to discard usage. */
 export const discardPrompt = signal<DiscardPrompt | null>(null);
 
+/** Returns the description of the usage that a rejected request would discard, or "" for any other failure. */
+export function lossOf(failure: unknown): string {
+  const isLoss = failure instanceof ApiError && failure.problem.code === "usage-would-be-lost";
+  // The server's remedy is for programs.
+  return isLoss ? failure.message.replace(/ To do that, .*/s, "") : "";
+}
+
+/** Asks the user for their consent to a loss, and throws if they decline. */
+export async function confirmDiscard(detail: string): Promise<void> {
+  const isConfirmed = await new Promise<boolean>((answer) => {
+    discardPrompt.value = { detail, answer };
+  });
+  discardPrompt.value = null;
+  if (!isConfirmed) throw new Error("Nothing was changed.");
+}
+
 /** Sends a request. If it would discard usage, asks the user, and repeats it with their consent. */
-async function withConsent<T>(send: (query: string) => Promise<T>): Promise<T> {
+async function withConsent<T>(send: (discardsUsage: boolean) => Promise<T>): Promise<T> {
   try {
-    return await send("");
+    return await send(false);
   } catch (failure) {
-    if (!(failure instanceof ApiError && failure.problem.code === "usage-would-be-lost")) throw failure;
-    const isConfirmed = await new Promise<boolean>((answer) => {
-      discardPrompt.value = { detail: failure.message, answer };
-    });
-    discardPrompt.value = null;
-    if (!isConfirmed) throw new Error("Nothing was changed.");
-    return send("?discard_usage=true");
+    if (!lossOf(failure)) throw failure;
+    await confirmDiscard(lossOf(failure));
+    return send(true);
   }
 }
 
-interface Write<T> {
-  method: "PUT" | "PATCH" | "POST" | "DELETE";
-  body?: unknown;
-  /** The version that the resource must have, or 0 if it must not exist. */
-  version?: number;
+export interface Report<T> {
   message: string | ((result: T) => string);
   /** A warning to show in addition to the server's. */
   warning?: string | undefined;
@@ -49,20 +57,31 @@ interface Write<T> {
   href?: string;
 }
 
+interface Write<T> extends Report<T> {
+  method: "PUT" | "PATCH" | "POST" | "DELETE";
+  body?: unknown;
+  parameters?: Record<string, string>;
+  /** The version that the resource must have, or 0 if it must not exist. */
+  version?: number;
+  /** True if the user has consented to the loss of usage already. */
+  discardsUsage?: boolean;
+}
+
+/** Returns the headers that require a version, or with 0 that the name does not exist. */
+export function conditionOf(version: number | undefined): Record<string, string> {
+  if (version === 0) return { "If-None-Match": "*" };
+  return version ? { "If-Match": `"${version}"` } : {};
+}
+
 /** Sends a write, and shows its result with the server's warnings. The caller shows an error. */
 export async function write<T>(path: string, request: Write<T>): Promise<void> {
-  const { method, body, version, message, warning, href } = request;
-  const headers: Record<string, string> = {};
-  if (version === 0) headers["If-None-Match"] = "*";
-  else if (version) headers["If-Match"] = `"${version}"`;
-
+  const { method, body, parameters, version, discardsUsage, message, warning, href } = request;
   outcome.value = null;
-  const result = await withConsent((query) =>
-    call<T & ({ warnings?: string[] } | undefined)>(path + query, {
-      method,
-      body,
-      headers: { ...headers, "Idempotency-Key": idempotencyKey() },
-    }),
+  const result = await withConsent((isConfirmed) =>
+    call<T & ({ warnings?: string[] } | undefined)>(
+      path + query({ ...parameters, discard_usage: isConfirmed || discardsUsage ? "true" : "" }),
+      { method, body, headers: { ...conditionOf(version), "Idempotency-Key": idempotencyKey() } },
+    ),
   );
   if (href) location.hash = href;
   outcome.value = {

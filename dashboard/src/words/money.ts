@@ -14,6 +14,11 @@ export function money(millionths: number | bigint | null | undefined): string {
   return `${count(value / MILLION)}.${fraction.replace(/0{1,4}$/, "")}`;
 }
 
+/** Formats millionths exactly and without separators, as a field takes them. */
+export function plainMoney(millionths: number): string {
+  return money(millionths).replaceAll(",", "");
+}
+
 /** Formats millionths with two decimals. An amount below 0.01 stays exact, so that it does not look free. */
 export function roundedMoney(millionths: number | bigint | null): string {
   if (millionths === null || millionths < CENT) return money(millionths);
