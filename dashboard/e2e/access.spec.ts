@@ -59,7 +59,7 @@ const VIEWS: [string, string, (page: Page) => Promise<void>][] = [
     },
   ],
   ["cluster", "#/cluster", async (page) => expect(page.locator("[data-node]").first()).toBeVisible()],
-  ["new", "#/new", async (page) => expect(page.getByLabel("Name")).toBeVisible()],
+  ["new", "#/new", async (page) => expect(page.getByLabel("Name", { exact: true })).toBeVisible()],
 ];
 
 for (const [name, hash, ready] of VIEWS) {
@@ -94,12 +94,12 @@ test("dialogs are found by axe to be sound, and the keyboard reaches everything"
 }) => {
   await worker.put("q", slots(1));
   await page.goto(resourceUrl(home, "q"));
-  await page.getByRole("button", { name: "Change limits" }).focus();
+  await page.getByRole("button", { name: "Edit", exact: true }).focus();
   await page.keyboard.press("Enter");
   await expect(page.getByRole("dialog")).toBeVisible();
   expect(await violations(page)).toEqual([]);
   await page.keyboard.press("Escape");
-  await expect(page.getByRole("button", { name: "Change limits" })).toBeFocused();
+  await expect(page.getByRole("button", { name: "Edit", exact: true })).toBeFocused();
 
   await page.getByRole("button", { name: "Change a lane" }).press("Enter");
   await expect(page.getByLabel("Lane", { exact: true })).toBeFocused();

@@ -4,7 +4,7 @@ import { curlScript, expect, live, resourceUrl, shell, test } from "./fixtures.t
 import { LOAD, MODEL_LIMITS, MODEL_SETTINGS, seedModels, spend } from "./tenants.ts";
 
 async function edit(page: Page, quota: string, maxWait?: string): Promise<void> {
-  await page.getByRole("button", { name: "Change limits" }).click();
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
   await page.getByLabel("Quota").fill(quota);
   if (maxWait) await page.getByLabel("Maximum wait").fill(maxWait);
   await page.getByRole("button", { name: "Apply" }).click();

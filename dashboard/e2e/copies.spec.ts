@@ -13,7 +13,7 @@ const COPIED = { placement: "global", regional_copies: true };
 const SLOW = { timeout: 25_000 };
 
 async function edit(page: Page, change: () => Promise<unknown>): Promise<void> {
-  await page.getByRole("button", { name: "Change limits" }).click();
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
   await change();
   await page.getByRole("button", { name: "Apply" }).click();
   await expect(page.getByRole("dialog")).toHaveCount(0);

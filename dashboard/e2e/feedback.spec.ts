@@ -37,7 +37,7 @@ test("a provider's 429, timeouts and usage are shown", async ({ page, worker, ho
 test("a preset creates a resource, and its curl snippet gets a lease", async ({ page, home }) => {
   await page.goto(`${home}/#/new`);
   await page.getByText("Preset anthropic").click();
-  await page.getByLabel("Name").fill("claude");
+  await page.getByLabel("Name", { exact: true }).fill("claude");
   await page.getByRole("button", { name: "Create", exact: true }).click();
   await expect(page.locator("[data-limit]")).toHaveCount(3);
 

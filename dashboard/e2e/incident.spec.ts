@@ -116,7 +116,7 @@ test("the window, cost, algorithm and maximum wait can be changed", async ({ pag
   };
   await worker.put("q", { rpm: bucket });
   await page.goto(resourceUrl(home, "q"));
-  await page.getByRole("button", { name: "Change limits" }).click();
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
   await page.getByLabel("Algorithm").selectOption("Sliding window");
   await page.getByLabel("Quota").fill("2,000");
   await page.getByLabel("Window", { exact: true }).fill("1h30m");

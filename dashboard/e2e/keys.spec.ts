@@ -33,12 +33,14 @@ test("a key's changes are enabled exactly where the server allows them", { tag: 
     await signIn(key);
     await expect(button(page, "API key: support")).toHaveText("support");
 
-    const changes = page.getByRole("button", { name: /^(Pause|Change|Delete|Return|Remove|Cancel|Revoke)/ });
+    const changes = page.getByRole("button", {
+      name: /^(Pause|Edit|Change|Delete|Return|Remove|Cancel|Revoke)/,
+    });
     for (const [hash, path, count] of [
       ["r/team%2Fa", "resources/team%2Fa", 9],
       ["r/other", "resources/other", 9],
-      ["t/teams", "templates/teams", 2],
-      ["t/users", "templates/users", 2],
+      ["t/teams", "templates/teams", 3],
+      ["t/users", "templates/users", 3],
       ["r/user:ann", "resources/user:ann", 3],
       ["r/user:bob", "resources/user:bob", 3],
     ] as const) {
@@ -55,9 +57,9 @@ test("a key's changes are enabled exactly where the server allows them", { tag: 
     }
 
     await page.goto(`${home}/#/new`);
-    await page.getByLabel("Name").fill("team/b");
+    await page.getByLabel("Name", { exact: true }).fill("team/b");
     await expect(button(page, "Create")).toBeEnabled();
-    await page.getByLabel("Budget to charge").fill("tenant:{lane}");
+    await page.getByLabel("Budgets to charge").fill("tenant:{lane}");
     await expect(button(page, "Create")).toBeDisabled();
     await expect(page.getByText("may not change tenant:*")).toBeVisible();
 

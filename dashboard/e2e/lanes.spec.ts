@@ -3,6 +3,7 @@
 import type { Page } from "@playwright/test";
 import type { Resource } from "../src/api/types.ts";
 import { perMinute, slots } from "./client.ts";
+import { meetConflict } from "./editor.ts";
 import { button, expect, resourceUrl, test } from "./fixtures.ts";
 import { spendPerMonth } from "./tenants.ts";
 
@@ -46,7 +47,7 @@ test("a lane keeps what it inherited, and removing its ceiling grants its waiter
 
   await expect(settings).not.toContainText("at most");
   await button(page, "Remove the lane <b>a|1").click();
-  await expect(page.locator(".preview")).toContainText("<b>a|1 then follows the settings of *");
+  await expect(page.locator(".preview")).toContainText(/Lane <b>a\|1: weight 5;.* → none/);
   await apply(page, {});
   expect((await worker.get<Resource>("/v1/resources/llm")).lanes).toEqual({ "*": others });
 });
@@ -64,8 +65,7 @@ test("invalid settings are explained, and a concurrent change is kept", async ({
   await expect(dialog.getByRole("alert")).toContainText("reserve");
 
   await worker.put("llm", slots(9), { lanes: { constructor: { max: { slots: 7 } } } });
-  await button(page, "Apply").click();
-  await expect(dialog.getByRole("alert")).toContainText("changed in the meantime");
+  await meetConflict(page);
   await apply(page, {});
   const { lanes = {} } = await worker.get<Resource>("/v1/resources/llm");
   expect(Object.entries(lanes)).toEqual([
@@ -74,16 +74,17 @@ test("invalid settings are explained, and a concurrent change is kept", async ({
 });
 
 test("a template's prefix takes a ceiling in money, and no reserve", async ({ page, worker, home }) => {
-  await worker.putTemplate("teams", "team:*", spendPerMonth(5_000));
+  await worker.putTemplate("teams", "team:*", spendPerMonth(5_000), { lanes: { web: { weight: 2 } } });
   await page.goto(`${home}/#/t/teams`);
   await button(page, "Change a lane").click();
   await fill(page, { Lane: "pro|*" });
   await expect(page.getByLabel("Reserve of")).toHaveCount(0);
   await apply(page, { "Ceiling of spend_per_month": "1200.50" });
-  await expect(page.locator("[data-lane]")).toContainText("at most spend_per_month 1,200.50");
+  await expect(page.locator("[data-lane]").first()).toContainText("at most spend_per_month 1,200.50");
   await button(page, "Change the lane pro|*").click();
   await apply(page, { Weight: "2" });
   expect((await worker.get<Resource>("/v1/templates/teams")).lanes).toEqual({
+    web: { weight: 2 },
     "pro%7C*": { weight: 2, max: { spend_per_month: 1_200_500_000 } },
   });
 });

@@ -2,6 +2,7 @@
 
 import { violations } from "./axe.ts";
 import type { Worker } from "./client.ts";
+import { limitField } from "./editor.ts";
 import { button, expect, resourceUrl, test, watch } from "./fixtures.ts";
 import { HOUR_MS, type ManyTenants, manyTenants, NIGHT } from "./many-tenants.ts";
 import { LOAD, spendPerMonth } from "./tenants.ts";
@@ -53,7 +54,7 @@ test.describe("with 2,000 tenants", { tag: "@release" }, () => {
     await page.goto(`${site}/#/t/tenants`);
     await expect(page.getByText("paused instances could not be read")).toBeVisible();
     await expect(page.locator("[data-instance]")).toHaveCount(15);
-    await expect(button(page, "Change limits")).toBeEnabled();
+    await expect(button(page, "Edit")).toBeEnabled();
   });
 
   test("find last night's timeouts, and open the link to them in a new tab", async ({
@@ -99,7 +100,7 @@ test.describe("with 2,000 tenants", { tag: "@release" }, () => {
     await expect(page.getByRole("alert")).toContainText("tenants already exists");
     await page.getByLabel("Name", { exact: true }).fill("team:*");
     await page.getByLabel("Template name").fill("teams");
-    await page.getByLabel("Cap", { exact: true }).fill("5");
+    await page.getByLabel("Quota").fill("5");
     await page.getByLabel("Placement").selectOption("global");
     await button(page, "Create").click();
     await expect(page.locator("h1")).toHaveText("teams");
@@ -111,13 +112,11 @@ test.describe("with 2,000 tenants", { tag: "@release" }, () => {
 
     await page.getByRole("link", { name: "New", exact: true }).click();
     await page.getByLabel("Name", { exact: true }).fill("openai/*");
-    await page.getByLabel("Tokens per minute").fill("900m");
+    await limitField(page, "tpm", "Quota").fill("900m");
     await page.getByLabel("Input price", { exact: true }).fill("2.50");
-    await page.getByLabel("Budget to charge").fill("team:{lane}");
-    await button(page, "Create").click();
-    await expect(page.getByLabel("Output price")).toHaveAccessibleDescription(/Enter a price/);
-    await expect(page.getByLabel("Cached input price")).toHaveAccessibleDescription(/Enter a price/);
+    await page.getByLabel("Budgets to charge").fill("team:{lane}");
     await page.getByLabel("Output price").fill("10");
+    await expect(page.getByRole("alert")).toContainText("need cache_read too");
     await page.getByLabel("Cached input price").fill("1.25");
     await button(page, "Create").click();
     await expect(page.locator("h1")).toHaveText("openai");
@@ -143,7 +142,7 @@ test.describe("with 2,000 tenants", { tag: "@release" }, () => {
     await expect(warning).toBeInViewport();
 
     await page.goto(`${site}/#/t/users`);
-    await button(page, "Change limits").click();
+    await button(page, "Edit").click();
     await page.getByLabel("Quota").fill("0.0005");
     await button(page, "Apply").click();
     await expect

@@ -37,7 +37,7 @@ test("names with a slash, long polls, events and a limit change work behind ngin
   await expect(row(page, "azure/gpt-4o").locator('[data-figure="depth"]')).toHaveText("1");
 
   await row(page, "azure/gpt-4o").getByRole("link").click();
-  await page.getByRole("button", { name: "Change limits" }).click();
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
   await page.getByLabel("At once").fill("2");
   await page.getByRole("button", { name: "Apply" }).click();
   await expect(page.locator(".done")).toContainText(/Version \d+ took effect/);

@@ -5,9 +5,9 @@ test("an empty node says what to do next, and the form does it", async ({ page, 
   await page.goto(home);
   await expect(page.getByText("No resources yet")).toBeVisible();
   await page.getByRole("link", { name: "Create a resource" }).click();
-  await page.getByText("Concurrency").click();
-  await page.getByLabel("Name").fill("pdf/render[a]");
-  await page.getByRole("textbox", { name: "Slots" }).fill("3");
+  await page.getByText("A fixed number of slots").click();
+  await page.getByLabel("Name", { exact: true }).fill("pdf/render[a]");
+  await page.getByRole("textbox", { name: "At once" }).fill("3");
   await page.getByRole("button", { name: "Create", exact: true }).click();
   await expect(page.locator(".done")).toContainText("pdf/render[a] was created");
   await expect(page.getByRole("heading", { level: 1 })).toHaveText("pdf/render[a]");
@@ -43,11 +43,9 @@ test("a queue grows while workers wait, and shrinks when a quota is raised in th
   await expect(depth).toHaveText("7");
 
   await row(page, "render").getByRole("link").click();
-  await page.getByRole("button", { name: "Change limits" }).click();
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
   await page.getByLabel("At once").fill("20");
-  await expect(page.locator(".preview")).toContainText(
-    "2 at once → 20 at once. 2 are used, so 18 would be free",
-  );
+  await expect(page.locator(".preview")).toContainText("2 at once → 20 at once. Used now: 2.");
   await page.getByRole("button", { name: "Apply" }).click();
   await expect(page.locator(".done")).toHaveText(/Version \d+ took effect at log index \d/);
   await expect(page.getByTestId("blocks")).toHaveText(

@@ -1,4 +1,5 @@
 import { perMinute } from "./client.ts";
+import { limitField } from "./editor.ts";
 import { expect, resourceUrl, test } from "./fixtures.ts";
 
 const ADAPTIVE = { feedback: { adaptive: true } };
@@ -9,9 +10,9 @@ test("a preset without numbers shows what it learns, and never its ceiling", asy
   home,
 }) => {
   await page.goto(`${home}/#/new`);
-  await page.getByLabel("Name").fill("open");
-  await page.getByLabel("Requests per minute").fill("");
-  await page.getByLabel("Tokens per minute").fill("");
+  await page.getByLabel("Name", { exact: true }).fill("open");
+  await limitField(page, "rpm", "Quota").fill("");
+  await limitField(page, "tpm", "Quota").fill("");
   await page.getByRole("button", { name: "Create", exact: true }).click();
   const [rpm, tpm] = [page.locator('[data-limit="rpm"]'), page.locator('[data-limit="tpm"]')];
   await expect(page.getByText("Kept for 35 days")).toBeVisible();
@@ -52,7 +53,7 @@ test("a wrong quota is a warning, and a button resets the pace", async ({ page, 
 test("the edit form makes a resource adaptive", async ({ page, worker, home }) => {
   await worker.put("plain", perMinute("tpm", 90_000));
   await page.goto(resourceUrl(home, "plain"));
-  await page.getByRole("button", { name: "Change limits" }).click();
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
   await page.getByLabel("Adaptive").selectOption("on");
   await page.getByRole("button", { name: "Apply" }).click();
   await expect(page.locator(".facts")).toContainText("adaptive");

@@ -1,4 +1,5 @@
 import { perMinute, slots } from "./client.ts";
+import { meetConflict } from "./editor.ts";
 import { expect, live, resourceUrl, test } from "./fixtures.ts";
 
 test("what blocks: a rate that is full", async ({ page, worker, home }) => {
@@ -86,11 +87,10 @@ test("cancel a waiting lease and revoke a held one, both after a question", asyn
 test("a change that meets another is refused, and can be made again", async ({ page, worker, home }) => {
   await worker.put("q", slots(1));
   await page.goto(resourceUrl(home, "q"));
-  await page.getByRole("button", { name: "Change limits" }).click();
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
   await page.getByLabel("At once").fill("7");
   await worker.put("q", slots(3));
-  await page.getByRole("button", { name: "Apply" }).click();
-  await expect(page.getByRole("dialog").getByRole("alert")).toContainText("changed in the meantime");
+  await meetConflict(page);
   await expect(page.locator(".preview")).toContainText("3 at once → 7 at once");
   await page.getByRole("button", { name: "Apply" }).click();
   await expect(page.locator(".done")).toContainText(/Version \d+ took effect/);

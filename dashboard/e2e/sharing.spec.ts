@@ -1,5 +1,6 @@
 import { perMinute, slots } from "./client.ts";
-import { expect, live, resourceUrl, row, test } from "./fixtures.ts";
+import { limitField } from "./editor.ts";
+import { button, expect, live, resourceUrl, row, test } from "./fixtures.ts";
 
 const DAILY = {
   kind: "rate",
@@ -70,7 +71,7 @@ test("a change keeps lanes and the calendar period, and can change the period", 
   await expect(limit).toContainText("1,000 a day, reset at midnight (America/Los_Angeles)");
   await expect(limit).toContainText(/Next reset in \d.*, at .*\d\d:\d\d your time/);
 
-  await page.getByRole("button", { name: "Change limits" }).click();
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
   await page.getByLabel("Quota").fill("2k");
   await page.getByRole("button", { name: "Apply" }).click();
   await expect(page.locator(".done")).toContainText(/Version \d+ took effect/);
@@ -79,7 +80,7 @@ test("a change keeps lanes and the calendar period, and can change the period", 
     lanes,
   });
 
-  await page.getByRole("button", { name: "Change limits" }).click();
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
   await page.getByLabel("Period").selectOption("month");
   await page.getByLabel("Time zone").fill("Mars/Olympus");
   await page.getByRole("button", { name: "Apply" }).click();
@@ -88,7 +89,7 @@ test("a change keeps lanes and the calendar period, and can change the period", 
   await page.getByRole("button", { name: "Apply" }).click();
   await expect(limit).toContainText("2,000 a month, reset on the 1st (Europe/Berlin)");
 
-  await page.getByRole("button", { name: "Change limits" }).click();
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
   await page.getByLabel("Algorithm").selectOption("Token bucket");
   await page.getByLabel("Window", { exact: true }).fill("1 day");
   await page.getByRole("button", { name: "Apply" }).click();
@@ -99,8 +100,9 @@ test("a change keeps lanes and the calendar period, and can change the period", 
 test("the Gemini preset creates a calendar limit", async ({ page, worker, home }) => {
   await page.goto(`${home}/#/new`);
   await page.getByText("Preset gemini").click();
-  await page.getByLabel("Name").fill("gemini");
-  await page.getByLabel("Requests per day").fill("1,000");
+  await page.getByLabel("Name", { exact: true }).fill("gemini");
+  await button(page, "Add rpd").click();
+  await limitField(page, "rpd", "Quota").fill("1,000");
   await page.getByRole("button", { name: "Create", exact: true }).click();
   await expect(page.locator(".done")).toContainText("was created");
   expect(await worker.get("/v1/resources/gemini")).toMatchObject({ limits: { rpd: DAILY } });
@@ -125,7 +127,7 @@ test("a template lists its instances, and a change reaches them but not an overr
   const ann = page.locator('[data-instance="user:ann"] td');
   await expect(ann).toHaveText(["user:ann", "1", "1", "slots100%"]);
 
-  await page.getByRole("button", { name: "Change limits" }).click();
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
   await page.getByLabel("At once").fill("4");
   await page.getByRole("button", { name: "Apply" }).click();
   await expect(ann).toHaveText(["user:ann", "0", "2", "slots50%"]);
@@ -135,7 +137,7 @@ test("a template lists its instances, and a change reaches them but not an overr
   await expect(names).toHaveText(["user:bob"]);
   await names.getByRole("link").click();
   await expect(page.locator(".facts")).toContainText("from the template users");
-  await page.getByRole("button", { name: "Change limits" }).click();
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
   await expect(page.getByRole("dialog")).toContainText("creates an override");
   await page.getByLabel("At once").fill("5");
   await page.getByRole("button", { name: "Apply" }).click();
@@ -151,7 +153,7 @@ test("ids are shown as text, and can be typed in either form", async ({ page, wo
     "user:a%7Cb": "user:a|b",
   })) {
     await page.goto(`${home}/#/new`);
-    await page.getByLabel("Name").fill(typed);
+    await page.getByLabel("Name", { exact: true }).fill(typed);
     await page.getByRole("button", { name: "Create", exact: true }).click();
     await expect(page.locator(".done")).toContainText(`${shown} was created`);
   }

@@ -26,7 +26,7 @@ test("ten tabs show live data, and a limit change in the first succeeds", async 
     others.push(tab);
   }
 
-  await page.getByRole("button", { name: "Change limits" }).click();
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
   await page.getByLabel("At once").fill("7");
   await page.getByRole("button", { name: "Apply" }).click();
   await expect(page.locator(".done")).toContainText(/Version \d+ took effect/);

@@ -113,14 +113,19 @@ test("find a tenant, raise its cap, pause it, and return it to the template", as
     const shares = (name: string) => page.getByRole("table", { name }).locator("td:not(.bar)");
     await expect(shares("By region")).toHaveText(["us", "7.00", "eu", "3.50"]);
     await expect(shares("By resource")).toHaveText(["eu-model", "3.50", "us/a", "3.50", "us/b", "3.50"]);
-    await expect(page.locator(".page-head button")).toHaveText(["Pause", "Change limits"]);
+    await expect(page.locator(".page-head button")).toHaveText(["Pause", "Edit"]);
     await until(async () =>
       JSON.stringify(await us.get("/v1/resources/tenant:acme/stats")).includes("10500000"),
     );
     expect(await request(LOAD)).toContain("Budget tenant:acme");
 
-    await button(page, "Change limits").click();
-    await expect(page.getByRole("dialog").locator("label")).toHaveText(["Quota", "Period", "Time zone"]);
+    await button(page, "Edit").click();
+    await expect(page.getByRole("dialog").locator("label")).toHaveText([
+      "Quota",
+      "Period",
+      "Time zone",
+      "Limit name",
+    ]);
     await page.getByLabel("Quota").fill("50");
     await button(page, "Apply").click();
     await expect.poll(() => request(LOAD)).toBe("granted");
@@ -134,11 +139,11 @@ test("find a tenant, raise its cap, pause it, and return it to the template", as
     await expect.poll(() => request({ input: 0 })).toBe("granted");
 
     await button(page, "Return to the template").click();
-    await expect(page.getByRole("dialog")).toContainText("Nothing is granted until the next month.");
+    await expect(page.getByRole("dialog")).toContainText("Used now: 14.00, more than the new quota.");
     await button(page, "Remove the override").click();
-    await expect(page.locator(".done.warning")).toContainText("used 14.00, and the template allows 12.00");
+    await expect(page.locator(".done")).toContainText("follows the template tenants again");
     await expect(budget).toContainText("2.00 over, with a cap of 12.00");
-    await expect(page.locator(".page-head button")).toHaveText(["Pause", "Change limits"]);
+    await expect(page.locator(".page-head button")).toHaveText(["Pause", "Edit"]);
   } finally {
     await cluster.end();
   }
@@ -154,7 +159,7 @@ test("create a resource in another region, and run its code with TLS, a key and 
     await page.getByRole("textbox", { name: "Key" }).fill(cluster.key);
     await button(page, "Use this key").click();
     await page.getByText("Such as 20 a minute").click();
-    await page.getByLabel("Name").fill("maps/us");
+    await page.getByLabel("Name", { exact: true }).fill("maps/us");
     await expect(page.getByLabel("Placement")).toHaveValue("eu");
     await page.getByLabel("Placement").selectOption("us");
     const put = await snippet(page, "Create it with curl");

@@ -1,13 +1,14 @@
 import { perMinute, slots } from "./client.ts";
+import { limitField } from "./editor.ts";
 import { expect, live, resourceUrl, row, test } from "./fixtures.ts";
 
 const BUCKET = { kind: "rate", algorithm: "token_bucket", window_ms: 60_000, cost: "one" };
 
 test("a preset at 40 % of its quota reads 40 %", async ({ page, worker, home }) => {
   await page.goto(`${home}/#/new`);
-  await page.getByLabel("Name").fill("gpt");
-  await page.getByLabel("Requests per minute").fill("500");
-  await page.getByLabel("Tokens per minute").fill("90000");
+  await page.getByLabel("Name", { exact: true }).fill("gpt");
+  await limitField(page, "rpm", "Quota").fill("500");
+  await limitField(page, "tpm", "Quota").fill("90000");
   await page.getByRole("button", { name: "Create", exact: true }).click();
   await expect(page.locator("h1")).toHaveText("gpt");
 

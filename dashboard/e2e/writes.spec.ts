@@ -2,16 +2,17 @@
 
 import { violations } from "./axe.ts";
 import { perMinute, slots } from "./client.ts";
+import { meetConflict } from "./editor.ts";
 import { button, expect, live, resourceUrl, row, test } from "./fixtures.ts";
 import { MODEL_LIMITS, MODEL_SETTINGS, seedModels, spend, spendPerMonth } from "./tenants.ts";
 
 test("a write shows the server's warnings, until another page opens", async ({ page, worker, home }) => {
   await worker.put("llm", slots(1), { budgets: ["missing"] });
   await page.goto(resourceUrl(home, "llm"));
-  await button(page, "Change limits").click();
+  await button(page, "Edit").click();
   await page.getByLabel("At once").fill("2");
   await button(page, "Apply").click();
-  await expect(page.getByRole("alert")).toHaveText(/Version \d+ took effect.*Warning: .*missing/);
+  await expect(page.locator(".done")).toHaveText(/Version \d+ took effect.*Warning: .*missing/);
   await page.getByRole("link", { name: "Cluster" }).click();
   await expect(page.locator(".done")).toHaveCount(0);
 });
@@ -28,12 +29,14 @@ test("a created resource can be deleted, with buttons that are readable under th
   };
   await page.goto(`${home}/#/new`);
   await page.getByText("Such as 20 a minute").click();
-  await page.getByLabel("Name").fill("typo");
-  await page.getByLabel("Window").fill("0");
+  await page.getByLabel("Name", { exact: true }).fill("typo");
+  await page.getByLabel("Window", { exact: true }).fill("0");
   await button(page, "Create").click();
   await expect(page.getByRole("alert")).toBeInViewport();
-  await expect(page.getByLabel("Window")).toHaveAccessibleDescription("The minimum is 1 ms.");
-  await page.getByLabel("Window").fill("90 s");
+  await expect(page.getByLabel("Window", { exact: true })).toHaveAccessibleDescription(
+    "The minimum is 1 ms.",
+  );
+  await page.getByLabel("Window", { exact: true }).fill("90 s");
   await hoverAndClick("Create");
   await button(page, "Delete").click();
   expect(await worker.get("/v1/resources/typo")).toMatchObject({ limits: { rate: { window_ms: 90_000 } } });
@@ -60,8 +63,11 @@ test("a budget's lane settings can be removed, but not added, also in its templa
     await button(page, "Apply").click();
     await expect(page.locator("[data-lane]")).toHaveCount(0);
     await expect(page.getByText("may wait")).toHaveCount(0);
-    await expect(page.getByRole("button", { name: /lane|Delete/ })).toHaveCount(0);
+    await expect(page.getByRole("button", { name: /lane/ })).toHaveCount(0);
   }
+  await page.goto(resourceUrl(home, "team"));
+  await expect(button(page, "Delete")).toHaveAccessibleDescription(/This is a budget of llm/);
+  await expect(button(page, "Delete")).toBeDisabled();
   expect((await worker.acquire("llm")).state).toBe("held");
   await page.goto(resourceUrl(home, "user:default"));
   await expect(page.getByText("usage is not recorded by metadata")).toBeVisible();
@@ -82,32 +88,6 @@ test("the spend is kept if another operator removes an override first", async ({
   await button(page, "Remove the override").click();
   expect((await deleted).status()).toBe(412);
   await expect(page.getByTestId("blocks")).toContainText("6.50 left, with a cap of 10.00");
-});
-
-test("a change or a delete discards usage only after a confirmation", async ({ page, worker, home }) => {
-  const model = `${await seedModels(worker)}a`;
-  await spend(worker, model, "acme");
-  await page.goto(resourceUrl(home, "tenant:acme"));
-  const prompt = page.getByRole("dialog", { name: "Discard usage?" });
-  const limit = page.locator("[data-limit]");
-
-  await button(page, "Change limits").click();
-  await page.getByLabel("Period").selectOption("day");
-  await button(page, "Apply").click();
-  await expect(prompt).toContainText("spend_per_month=3.50");
-  await prompt.getByRole("button", { name: "Back" }).click();
-  await expect(page.getByRole("alert")).toHaveText("Nothing was changed.");
-  expect(await worker.get("/v1/resources/tenant:acme")).toMatchObject({ limits: spendPerMonth(10) });
-  await button(page, "Apply").click();
-  await button(page, "Discard the usage").click();
-  await expect(limit).toContainText("10.00 a day");
-
-  await spend(worker, model, "acme");
-  await button(page, "Return to the template").click();
-  await button(page, "Remove the override").click();
-  await button(page, "Discard the usage").click();
-  await expect(limit).toContainText("10.00 a month");
-  await expect(page.getByRole("dialog")).toHaveCount(0);
 });
 
 test("a plan matches no name, and its change reaches a member's page", async ({ page, worker, home }) => {
@@ -137,9 +117,10 @@ test("an override returns only to the template that the dialog shows", async ({ 
   await worker.put("tenant:acme", spendPerMonth(50));
   await page.goto(resourceUrl(home, "tenant:acme"));
   await button(page, "Return to the template").click();
+  await expect(page.locator(".preview")).toContainText("→ 10.00 a month");
   await worker.putTemplate("tenants", "tenant:*", spendPerMonth(2));
   await button(page, "Remove the override").click();
-  await expect(page.getByRole("dialog")).toContainText(/template allows 2.00.*changed in the meantime/);
+  await expect(page.getByRole("dialog")).toContainText(/→ 2.00 a month.*changed in the meantime/);
   await button(page, "Remove the override").click();
   await expect(page.getByTestId("blocks")).toContainText("1.50 over, with a cap of 2.00");
 });
@@ -154,13 +135,18 @@ test("a tenant without an instance can be found, and get a higher cap", async ({
   await link.waitFor();
   expect(await violations(page, "aria-required-children")).toEqual([]);
   await link.click();
-  await button(page, "Change limits").click();
+  await button(page, "Edit").click();
   await expect(page.getByText("Connecting")).toHaveCount(0);
-  await expect(page.getByRole("dialog").locator("label")).toHaveText(["Quota", "Period", "Time zone"]);
+  await expect(page.getByRole("dialog").locator("label")).toHaveText([
+    "Quota",
+    "Period",
+    "Time zone",
+    "Limit name",
+  ]);
   await page.getByLabel("Quota").fill("50");
   await worker.putTemplate("tenants", "tenant:*", spendPerMonth(2), copies);
-  await button(page, "Apply").click();
-  await expect(page.getByRole("dialog")).toContainText(/: 2.00 a month.* → 50.00.*changed in the meantime/);
+  await meetConflict(page);
+  await expect(page.locator(".preview")).toContainText(/: 2.00 a month.* → 50.00/);
   await button(page, "Apply").click();
   await expect(page.locator(".facts")).toContainText(/regional copies.*overrides tenants/);
   await live(page);
@@ -198,10 +184,10 @@ test("a possible budget gets no unsafe control while other resources cannot be r
   await worker.put("team", perMinute("rpm", 5, "one"));
   await page.route(/\/v1\/resources\?/, (route) => route.abort());
   await page.goto(resourceUrl(home, "team"));
-  await button(page, "Change limits").click();
+  await button(page, "Edit").click();
   await expect(page.getByRole("dialog")).toContainText("may use this one as a budget");
-  await expect(page.getByRole("dialog").locator("label")).toHaveText(["Quota", "Window"]);
-  await expect(page.locator(".head-actions > button")).toHaveText(["Pause", "Change limits"]);
+  await expect(page.getByRole("dialog").locator("label")).toHaveText(["Quota", "Window", "Limit name"]);
+  await expect(page.locator(".head-actions > button:enabled")).toHaveText(["Pause", "Edit"]);
   await worker.acquire("team");
   await expect(page.getByLabel("Grants")).toBeVisible();
 });
@@ -214,9 +200,9 @@ test("a rate with a price per request charges its budget for an ordinary acquire
   await worker.put("maps-budget", spendPerMonth(1));
   await page.goto(`${home}/#/new`);
   await page.getByText("Such as 20 a minute").click();
-  await page.getByLabel("Name").fill("maps");
-  await page.getByLabel("Price per million requests").fill("5000");
-  await page.getByLabel("Budget to charge").fill("maps-budget");
+  await page.getByLabel("Name", { exact: true }).fill("maps");
+  await page.getByLabel("Request price").fill("5000");
+  await page.getByLabel("Budgets to charge").fill("maps-budget");
   await button(page, "Create").click();
   await expect(page.locator(".done")).toContainText("maps was created");
   expect(await worker.acquire("maps")).toMatchObject({ state: "held", spend: 5_000 });

@@ -9,6 +9,7 @@ import "./styles/base.css";
 import "./styles/parts.css";
 import "./styles/overview.css";
 import "./styles/resource.css";
+import "./styles/editor.css";
 import "./styles/usage.css";
 import "./styles/cluster.css";
 

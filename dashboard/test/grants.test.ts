@@ -1,7 +1,6 @@
 import { expect, test } from "vitest";
 import type { Resource, ResourceStats } from "../src/api/types.ts";
 import { blocking, plain } from "../src/words/blocks.ts";
-import { preview } from "../src/words/change.ts";
 import { fastWords } from "../src/words/grants.ts";
 import { NO_THROUGHPUT } from "./stats.ts";
 
@@ -27,12 +26,4 @@ test("reserved units explain a limit that is not used up", () => {
   expect(blocking(waiting, FAST.limits).map(plain)).toEqual([
     "`tpm` is full: 100 of 900 used, 600 needed next (400 reserved for fast grants); it waits for nodes to return their blocks",
   ]);
-});
-
-test("a patch has grants only if they change", () => {
-  const patch = (resource: Resource, grants: "committed" | "fast") =>
-    preview(resource, { limits: new Map(), grants }, null).patch;
-  expect(patch(COMMITTED, "fast")).toEqual({ grants: "fast" });
-  expect(patch(FAST, "committed")).toEqual({ grants: "committed" });
-  expect(patch(COMMITTED, "committed")).toEqual({});
 });

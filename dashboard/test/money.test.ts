@@ -1,8 +1,7 @@
 import { expect, test } from "vitest";
-import type { Limit, LogEvent, Resource, ResourceStats } from "../src/api/types.ts";
+import type { Limit, LogEvent, ResourceStats } from "../src/api/types.ts";
 import { exampleLoad } from "../src/views/resource/use-it.tsx";
 import { blocking, plain } from "../src/words/blocks.ts";
-import { type LimitDraft, preview } from "../src/words/change.ts";
 import { decisionWords } from "../src/words/decisions.ts";
 import { parseMoney } from "../src/words/input.ts";
 import { money, roundedMoney, withCurrency } from "../src/words/money.ts";
@@ -15,11 +14,6 @@ const cap: Limit = {
   window_ms: 60_000,
   cost: "spend",
 };
-
-function edit(fields: Partial<LimitDraft>, name = "spend_per_minute") {
-  const budget = { limits: { [name]: cap }, queue: { max_wait_ms: 0 } } as unknown as Resource;
-  return preview(budget, { limits: new Map([[name, fields]]) }, null);
-}
 
 test.each([
   [0, "0.00", "0.00"],
@@ -43,24 +37,6 @@ test.each(["", ".", "0", "-1", "$5", "1,500", "1e3", "5k", "1.2.3", "0.0000001",
     expect(parseMoney(text)).toEqual({ error: expect.any(String) });
   },
 );
-
-test("a limit on spend is edited in currency, and untouched amounts stay as they are", () => {
-  expect(edit({ window: "1 h" }).patch).toEqual({ limits: { spend_per_minute: { window_ms: 3_600_000 } } });
-  const change = edit({ quota: "200", burst: "0.5" });
-  expect(change.patch).toEqual({ limits: { spend_per_minute: { quota: 200_000_000, burst: 500_000 } } });
-  expect(change.lines).toEqual([
-    "spend_per_minute: 1,500.000001 a minute, bursts of 2.125 → 200.00 a minute, bursts of 0.50.",
-  ]);
-  expect(edit({ cost: "one" }).errors.get("spend_per_minute")?.quota).toContain("whole number");
-});
-
-test("a limit on an ordinary dimension named spend is shown and edited in units", () => {
-  const change = edit({ quota: "200", burst: "5" }, "ads");
-  expect(change.patch).toEqual({ limits: { ads: { quota: 200, burst: 5 } } });
-  expect(change.lines).toEqual([
-    "ads: 1,500,000,001 a minute, bursts of 2,125,000 → 200 a minute, bursts of 5.",
-  ]);
-});
 
 test("a wait for a limit on spend is explained in currency", () => {
   const stats = {

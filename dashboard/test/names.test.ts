@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { nameOf, textOf } from "../src/words/names.ts";
-import { nameError } from "../src/words/shapes.ts";
+import { nameError } from "../src/words/new-name.ts";
 
 test("a name is shown as its text, which can be typed back", () => {
   const names = {

@@ -1,13 +1,10 @@
 import { expect, test } from "vitest";
-import { plain_cases } from "../../sdk/conformance/preset_cases.json";
-import type { Limit, LimitStats, LogEvent, Resource, ResourceStats } from "../src/api/types.ts";
+import type { Limit, LimitStats, LogEvent, ResourceStats } from "../src/api/types.ts";
 import { blocking, pieces, plain } from "../src/words/blocks.ts";
-import { draftOf, type Edits, type LimitDraft, preview } from "../src/words/change.ts";
 import { decisionWords } from "../src/words/decisions.ts";
 import { limitWords } from "../src/words/limits.ts";
 import { debitWords, paceWords, resumeWords } from "../src/words/pace.ts";
-import { type Definition, OPEN_QUOTA, plainForm } from "../src/words/presets.ts";
-import { type Draft, EMPTY_DRAFT, make, SHAPES, type Shape } from "../src/words/shapes.ts";
+import { OPEN_QUOTA } from "../src/words/presets.ts";
 import { limitStats, NO_THROUGHPUT } from "./stats.ts";
 
 function bucket(quota: number): Limit {
@@ -28,31 +25,6 @@ function stats(tpm: LimitStats): ResourceStats {
     throughput: NO_THROUGHPUT,
   };
 }
-
-function resource(tpm: Limit, adaptive = true): Resource {
-  return {
-    name: "llm",
-    placement: "eu",
-    limits: { tpm },
-    queue: { max_waiting: 10, max_wait_ms: 1000, claim_ms: 5000 },
-    lease: { default_ttl_ms: 1, max_ttl_ms: 1 },
-    feedback: { adaptive },
-    version: 1,
-    effective_index: 1,
-  };
-}
-
-function edit(tpm: Partial<LimitDraft>, more: Partial<Edits> = {}): Edits {
-  return { limits: new Map([["tpm", tpm]]), ...more };
-}
-
-function form(id: string, draft: Partial<Draft>) {
-  return make(SHAPES.find((shape) => shape.id === id) as Shape, { ...EMPTY_DRAFT, name: "a", ...draft });
-}
-
-test.each(plain_cases)("the plain form of a preset: $name", ({ resource, plain }) => {
-  expect(plainForm(resource as unknown as Definition)).toEqual(plain);
-});
 
 test("an open quota is shown as a number only if the resource is not adaptive", () => {
   expect(limitWords("tpm", bucket(OPEN_QUOTA), true)).toBe("as many as the provider allows a minute");
@@ -106,44 +78,4 @@ test("a resume is offered only if it would clear something", () => {
 
 test("the command in a warning is set as code", () => {
   expect(pieces("Run `a b`.")).toEqual(["Run ", { code: "a b" }, "."]);
-});
-
-test("an open quota is an empty field, and its burst follows a new quota", () => {
-  const open = resource(bucket(OPEN_QUOTA));
-  expect(draftOf("tpm", bucket(OPEN_QUOTA), true)).toMatchObject({ quota: "", burst: "" });
-  expect(preview(open, edit({ quota: "" }), null).lines).toEqual([]);
-  const change = preview(open, edit({ quota: "500" }), null);
-  expect(change.patch).toEqual({ limits: { tpm: { quota: 500, burst: 500 } } });
-  expect(change.lines).toEqual([
-    "tpm: as many as the provider allows a minute → 500 a minute, bursts of 500.",
-  ]);
-
-  const opened = preview(resource(bucket(500)), edit({ quota: "" }), stats(usage()));
-  expect(opened.patch).toEqual({ limits: { tpm: { quota: OPEN_QUOTA, burst: OPEN_QUOTA } } });
-  expect(opened.lines.join()).not.toMatch(/999|000/);
-  expect(preview(resource(bucket(500), false), edit({ quota: "" }), null).errors.has("tpm")).toBe(true);
-});
-
-test("adaptive can be switched, but not off while a quota is open", () => {
-  const toggle = (adaptive: boolean): Edits => ({ limits: new Map(), adaptive });
-  expect(preview(resource(bucket(5), false), toggle(true), null).patch).toEqual({
-    feedback: { adaptive: true },
-  });
-  expect(preview(resource(bucket(5)), toggle(false), null).patch).toEqual({ feedback: { adaptive: false } });
-  expect(preview(resource(bucket(5)), toggle(true), null).patch).toEqual({});
-  expect(preview(resource(bucket(OPEN_QUOTA)), toggle(false), null).errors.has("tpm")).toBe(true);
-});
-
-test("a new preset that is not adaptive has small bursts and needs a quota", () => {
-  const { body } = form("openai", { adaptive: false });
-  expect(body.feedback).not.toHaveProperty("adaptive");
-  expect(body.limits.tpm).toMatchObject({ quota: 90_000, burst: 3600 });
-  expect(body.usage_days).toBe(35);
-  expect(form("openai", { adaptive: false, values: { rpm: "", tpm: "" } }).errors).toHaveProperty("rpm");
-});
-
-test("other shapes are adaptive only on request, and only with a rate limit", () => {
-  expect(form("burst", {}).body).not.toHaveProperty("feedback");
-  expect(form("burst", { adaptive: true }).body.feedback).toEqual({ adaptive: true });
-  expect(form("concurrent", { adaptive: true }).body).not.toHaveProperty("feedback");
 });

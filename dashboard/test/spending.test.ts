@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import type { DailyUsage, Limit, Resource } from "../src/api/types.ts";
-import { keepsBudget, roleOf, templateOf, withoutUsage } from "../src/words/role.ts";
+import { roleOf, templateOf, withoutUsage } from "../src/words/role.ts";
 import { chargesOf, periodDays, runningTotals, selectorsOf, sharesOf } from "../src/words/spending.ts";
 
 const RATE: Limit = { kind: "rate", quota: 5 };
@@ -73,7 +73,7 @@ test("the period follows the limit's time zone", () => {
   expect(days({ window_ms: 86_400_000 })).toBe("2030-06-29 2030-06-30");
 });
 
-test("entries identify budgets, and a limit on spend does if definitions may be missing", () => {
+test("entries identify budgets, and so does a limit on spend without lanes", () => {
   const isBudget = (subject: Resource, isComplete = true) =>
     roleOf(subject, DEFINITIONS, isComplete).isBudget;
   expect(["user:ann", "user", "m/free"].map((name) => isBudget(define(name)))).toEqual([true, false, false]);
@@ -83,31 +83,12 @@ test("entries identify budgets, and a limit on spend does if definitions may be 
     false,
   ]);
   const capped = define("cap", { limits: { spend_per_day: { ...RATE, cost: "spend" } } });
-  expect([isBudget(capped), isBudget(capped, false)]).toEqual([false, true]);
+  const shared = { ...capped, lanes: { web: { weight: 2 } } };
+  expect([isBudget(capped), isBudget(shared), isBudget(shared, false)]).toEqual([true, false, true]);
   expect(withoutUsage([{ ...MODELS, usage_days: 1 }, define("user:ann"), capped])).toEqual([capped]);
 });
 
-test("a budget may return only to a template that its resources can use", () => {
-  const copied = { regional_copies: true };
-  const role = roleOf(define("tenant:acme", copied), DEFINITIONS, true);
-  expect(keepsBudget(define("t", copied), role)).toBe(true);
-  for (const fault of [
-    { regional_copies: false },
-    { grants: "fast" },
-    { lanes: { a: {} } },
-    { budgets: ["b"] },
-    { limits: { slots: { kind: "concurrency" } } },
-    { limits: { unpriced: { ...RATE, cost: "spend" } } },
-  ]) {
-    expect(keepsBudget(define("t", { ...copied, ...fault }), role), JSON.stringify(fault)).toBe(false);
-  }
-});
-
-test("empty lanes and prices count as none", () => {
-  const cap = define("team", { lanes: {}, limits: { cap: { ...RATE, cost: "spend" } } });
-  const keeps = (prices: object) =>
-    keepsBudget(cap, roleOf(cap, [define("m", { budgets: ["team"], prices })], true));
-  expect([keeps({ load: 1 }), keeps({})]).toEqual([true, false]);
+test("empty prices count as none", () => {
   const unpriced = define("m", { prices: {}, usage_days: 0 });
   expect(withoutUsage([unpriced])).toEqual([unpriced]);
 });

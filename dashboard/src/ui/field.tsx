@@ -18,6 +18,8 @@ interface FieldProps {
   placeholder?: string;
   /** Values to offer while typing. */
   suggestions?: readonly string[];
+  /** Says where the value comes from. */
+  origin?: ComponentChildren;
   onInput: (value: string) => void;
 }
 
@@ -48,6 +50,7 @@ export function Field({
   wide,
   placeholder,
   suggestions,
+  origin,
   onInput,
 }: FieldProps) {
   const id = useId();
@@ -74,6 +77,7 @@ export function Field({
           ))}
         </datalist>
       )}
+      {origin}
       {note && (
         <span id={`${id}-note`} class={error ? "field-error" : "hint"}>
           {note}
@@ -88,10 +92,18 @@ interface SelectProps<T extends string> {
   value: T;
   choices: readonly Choice<T>[];
   hint?: string;
+  origin?: ComponentChildren;
   onChange: (value: T) => void;
 }
 
-export function SelectField<T extends string>({ label, value, choices, hint, onChange }: SelectProps<T>) {
+export function SelectField<T extends string>({
+  label,
+  value,
+  choices,
+  hint,
+  origin,
+  onChange,
+}: SelectProps<T>) {
   const id = useId();
   return (
     <Frame id={id} label={label}>
@@ -107,36 +119,12 @@ export function SelectField<T extends string>({ label, value, choices, hint, onC
           </option>
         ))}
       </select>
+      {origin}
       {hint && (
         <span id={`${id}-note`} class="hint">
           {hint}
         </span>
       )}
     </Frame>
-  );
-}
-
-const SWITCH = [
-  { value: "on", label: "On" },
-  { value: "off", label: "Off" },
-] as const;
-
-interface SwitchProps {
-  label: string;
-  value: boolean;
-  hints: { on: string; off: string };
-  onChange: (value: boolean) => void;
-}
-
-export function SwitchField({ label, value, hints, onChange }: SwitchProps) {
-  const chosen = value ? "on" : "off";
-  return (
-    <SelectField
-      label={label}
-      value={chosen}
-      choices={SWITCH}
-      hint={hints[chosen]}
-      onChange={(next) => onChange(next === "on")}
-    />
   );
 }

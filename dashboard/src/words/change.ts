@@ -1,211 +1,109 @@
-// Turns the fields of "Change limits" into a merge patch and a preview. The patch has only the fields
-// that changed, so it cannot drop lanes or any other setting that the form does not show.
+// Describes a change by comparing a definition with the result of the server's dry run.
 
-import type { Algorithm, Grants, Limit, Period, Resource, ResourceStats } from "../api/types.ts";
+import type { Limit, Resource, ResourceStats } from "../api/types.ts";
+import { entryText } from "./budgets.ts";
+import { count, plural } from "./format.ts";
 import { grantsOf } from "./grants.ts";
-import { exactDuration, parseAmount, parseDuration, parseMoney } from "./input.ts";
-import { costOf, costWords, isOpen, limitWords } from "./limits.ts";
-import { isSpend, money, unitsOf } from "./money.ts";
-import { OPEN_QUOTA } from "./presets.ts";
+import { isOwn, templateAbove } from "./inherit.ts";
+import { exactDuration } from "./input.ts";
+import { laneWords } from "./lanes.ts";
+import { costWords, limitWords } from "./limits.ts";
+import { money, unitsOf } from "./money.ts";
+import { textOf } from "./names.ts";
 
-export interface LimitDraft {
-  quota: string;
-  cost: string;
-  algorithm: Algorithm;
-  window: string;
-  burst: string;
-  period: Period;
-  timeZone: string;
-}
-
-/** The fields that the user has edited. */
-export interface Edits {
-  limits: Map<string, Partial<LimitDraft>>;
-  maxWait?: string;
-  grants?: Grants;
-  adaptive?: boolean;
-  copies?: boolean;
-}
-
-export type DraftErrors = Partial<Record<keyof LimitDraft, string | undefined>>;
-
-export interface Change {
-  patch: {
-    limits?: Record<string, Record<string, unknown>>;
-    queue?: { max_wait_ms: number | null };
-    grants?: Grants;
-    feedback?: { adaptive: boolean };
-    regional_copies?: boolean;
-  };
-  lines: string[];
-  errors: Map<string, DraftErrors>;
-  maxWaitError?: string;
-}
+const NONE = "none";
 
 export function isAdaptive(resource: Resource): boolean {
   return resource.feedback?.adaptive === true;
 }
 
-/** The field is empty if no maximum is set. */
-export function maxWaitText({ queue, uncapped_waits }: Resource): string {
-  return uncapped_waits ? "" : exactDuration(queue.max_wait_ms);
+/** Returns the settings outside the limits by label. Those that are off or empty are omitted. */
+function settingWords(definition: Resource): Map<string, string> {
+  const { budgets = [], shadow_budgets = [], prices = {}, lanes = {}, queue, usage_days, plan } = definition;
+  const settings: [string, string | false | undefined][] = [
+    ["Plan", textOf(plan ?? "")],
+    ...Object.entries(prices).map(([key, price]): [string, string] => [
+      `Price per million ${key === "one" ? "requests" : key}`,
+      money(price),
+    ]),
+    ["Budgets", budgets.map(entryText).join(", ")],
+    ["Shadow budgets", shadow_budgets.map(entryText).join(", ")],
+    ["Daily usage", usage_days ? plural(usage_days, "day") : ""],
+    ["Maximum wait", !definition.uncapped_waits && exactDuration(queue.max_wait_ms)],
+    ...Object.entries(lanes).map(([name, lane]): [string, string] => [
+      `Lane ${textOf(name)}`,
+      [`weight ${count(lane.weight)}`, laneWords(lane, definition.limits)].filter(Boolean).join("; "),
+    ]),
+  ];
+  return new Map(settings.filter((setting): setting is [string, string] => Boolean(setting[1])));
 }
 
-function fieldText(name: string, limit: Limit, units: number): string {
-  return isSpend(name, limit) ? money(units).replaceAll(",", "") : String(units);
-}
-
-/** An open quota, and a burst that equals the quota, are empty fields. */
-export function draftOf(
-  name: string,
-  limit: Limit,
-  adaptive: boolean,
-  edits?: Partial<LimitDraft>,
-): LimitDraft {
-  return {
-    quota: isOpen(limit, adaptive) ? "" : fieldText(name, limit, limit.quota),
-    cost: costOf(limit),
-    algorithm: limit.algorithm ?? "sliding_window",
-    window: limit.window_ms == null ? "" : exactDuration(limit.window_ms),
-    burst: limit.burst == null || limit.burst === limit.quota ? "" : fieldText(name, limit, limit.burst),
-    period: limit.period ?? "day",
-    timeZone: limit.time_zone ?? "UTC",
-    ...edits,
-  };
-}
-
-/** Returns the limit that a draft describes. The fields of other algorithms become null. */
-function limitOf(
-  name: string,
-  limit: Limit,
-  draft: LimitDraft,
-  adaptive: boolean,
-): { next: Limit; errors: DraftErrors } {
-  const open = adaptive && limit.kind === "rate" && draft.quota.trim() === "";
-  const parse = isSpend(name, draft) ? parseMoney : parseAmount;
-  const quota = open ? { value: Math.max(limit.quota, OPEN_QUOTA) } : parse(draft.quota);
-  const cost = draft.cost.trim();
-  const next: Limit = { ...limit, quota: quota.value ?? limit.quota };
-  const errors: DraftErrors = { quota: quota.error };
-  if (cost === "") errors.cost = "Enter one, load, or the name of a dimension.";
-  else if (cost !== costOf(limit)) next.cost = cost;
-  if (limit.kind === "concurrency") return { next, errors };
-
-  const { algorithm } = draft;
-  Object.assign(next, { algorithm, window_ms: null, burst: null, period: null, time_zone: null });
-  if (algorithm === "fixed_window") {
-    next.period = draft.period;
-    next.time_zone = draft.timeZone.trim() || "UTC";
-  } else {
-    const window = parseDuration(draft.window);
-    next.window_ms = window.value ?? null;
-    errors.window = window.value === 0 ? "The minimum is 1 ms." : window.error;
-  }
-  if (algorithm !== "token_bucket") {
-    if (limit.overdraft) next.overdraft = null;
-  } else if (draft.burst.trim() !== "") {
-    const burst = parse(draft.burst);
-    next.burst = burst.value ?? null;
-    errors.burst = burst.error;
-  } else if (limit.burst === limit.quota) {
-    next.burst = next.quota;
-  }
-  return { next, errors };
-}
-
-function difference(limit: Limit, next: Limit): Record<string, unknown> {
-  const changed = Object.entries(next).filter(
-    ([key, value]) => value !== (limit[key as keyof Limit] ?? null),
+/** Returns the settings that always have a value. Those without a field in the editor go by their paths. */
+function switchWords(definition: Resource): Map<string, string> {
+  const { max_wait_ms: _wait, ...queue } = definition.queue;
+  const { adaptive, ...feedback } = definition.feedback ?? {};
+  const others = Object.entries({ queue, lease: definition.lease, feedback }).flatMap(([group, fields]) =>
+    Object.entries(fields).map(([key, value]) => [`${group}.${key}`, String(value)] as const),
   );
-  return Object.fromEntries(changed);
+  return new Map([
+    ["Adaptive", adaptive ? "on" : "off"],
+    ["Grants", grantsOf(definition)],
+    ["Regional copies", definition.regional_copies ? "on" : "off"],
+    ...others,
+  ]);
 }
 
-/** Describes the free capacity under a new quota or burst. */
-function effect(name: string, next: Limit, stats: ResourceStats | null): string {
-  const now = stats?.limits[name];
-  // The pace may stay below the new quota.
-  if (!now || now.pace !== undefined || next.quota >= OPEN_QUOTA) return "";
-  const units = unitsOf(name, next);
-  const capacity = next.algorithm === "token_bucket" ? (next.burst ?? next.quota) : next.quota;
-  const free = capacity - now.used;
-  if (free < 0) {
-    if (next.period) return ` ${units(now.used)} are used: nothing is granted until the reset.`;
-    const how = next.kind === "concurrency" ? "released" : "refilled";
-    return ` ${units(now.used)} are used: nothing is granted until ${units(-free + 1)} are ${how}.`;
-  }
-  const need = stats?.head?.needs[name];
-  const room = ` ${units(now.used)} are used, so ${free === 0 ? "none" : units(free)} would be free`;
-  if (need === undefined) return `${room}.`;
-  return `${room}; the first request needs ${units(need)} and ${need <= free ? "would fit" : "would still wait"}.`;
+function changedLines(before: Map<string, string>, after: Map<string, string>, absent: string): string[] {
+  return [...new Set([...before.keys(), ...after.keys()])]
+    .filter((label) => before.get(label) !== after.get(label))
+    .map((label) => `${label}: ${before.get(label) ?? absent} → ${after.get(label) ?? absent}.`);
 }
 
-function previewLine(
-  name: string,
-  [limit, next]: [Limit, Limit],
-  [wasAdaptive, adaptive]: [boolean, boolean],
-  stats: ResourceStats | null,
-): string {
-  const patch = difference(limit, next);
-  const cost = (of: Limit) => ("cost" in patch ? `, ${costWords(name, of)}` : "");
-  const line = `${name}: ${limitWords(name, limit, wasAdaptive)}${cost(limit)} → ${limitWords(name, next, adaptive)}${cost(next)}.`;
-  if ("overdraft" in patch) return `${line} Its overdraft is removed.`;
-  if (["cost", "algorithm", "period", "time_zone"].some((key) => key in patch)) return line;
-  const dropped = "window_ms" in patch ? " Usage outside the new window no longer counts." : "";
-  return line + effect(name, next, stats) + dropped;
+/** Returns the clauses that describe a limit. The first has its quota. */
+function clauses(definition: Resource, name: string): string[] {
+  const limit = limitOf(definition, name);
+  if (!limit) return [NONE];
+  const words = [limitWords(name, limit, isAdaptive(definition)), costWords(name, limit)];
+  if (limit.overdraft) words.push("with overdraft");
+  if ((limit.true_up ?? "both") !== "both") words.push(`true-up ${limit.true_up}`);
+  return words;
 }
 
-/** Returns the patch for these edits, its description, and the errors by field. */
-export function preview(resource: Resource, edits: Edits, stats: ResourceStats | null): Change {
-  const change: Change = { patch: {}, lines: [], errors: new Map() };
-  const wasAdaptive = isAdaptive(resource);
-  const adaptive = edits.adaptive ?? wasAdaptive;
+function limitOf({ limits }: Resource, name: string): Limit | undefined {
+  return Object.hasOwn(limits, name) ? limits[name] : undefined;
+}
 
-  for (const [name, limit] of Object.entries(resource.limits)) {
-    const edited = edits.limits.get(name);
-    // An open limit needs a quota once the resource is no longer adaptive.
-    if (!edited && (adaptive || !isOpen(limit, wasAdaptive))) continue;
-    const { next, errors } = limitOf(name, limit, draftOf(name, limit, wasAdaptive, edited), adaptive);
-    const patch = difference(limit, next);
-    if (Object.values(errors).some(Boolean)) {
-      change.errors.set(name, errors);
-    } else if (Object.keys(patch).length > 0) {
-      change.patch.limits = { ...change.patch.limits, [name]: patch };
-      change.lines.push(previewLine(name, [limit, next], [wasAdaptive, adaptive], stats));
-    }
-  }
+function limitLine(name: string, before: Resource, after: Resource, stats: ResourceStats | null): string[] {
+  const [old, next] = [clauses(before, name), clauses(after, name)];
+  if (old.join() === next.join()) return [];
+  const own = (words: string[], others: string[]) =>
+    words.filter((clause, index) => index === 0 || !others.includes(clause)).join(", ");
+  const used = stats?.limits[name]?.used ?? 0;
+  const excess = used > (limitOf(after, name)?.quota ?? used) ? ", more than the new quota" : "";
+  const now = used ? ` Used now: ${unitsOf(name, limitOf(before, name))(used)}${excess}.` : "";
+  return [`${name}: ${own(old, next)} → ${own(next, old)}.${now}`];
+}
 
-  const before = resource.uncapped_waits ? null : resource.queue.max_wait_ms;
-  const waitText = edits.maxWait ?? maxWaitText(resource);
-  const wait = waitText.trim() ? parseDuration(waitText) : { value: null, error: undefined };
-  if (wait.error !== undefined) {
-    change.maxWaitError = wait.error;
-  } else if (wait.value !== before) {
-    const words = (ms: number | null) => (ms === null ? "none" : exactDuration(ms));
-    change.patch.queue = { max_wait_ms: wait.value };
-    change.lines.push(`Maximum wait: ${words(before)} → ${words(wait.value)}.`);
-  }
+/** Returns one line for each difference between two definitions. */
+export function changeLines(before: Resource, after: Resource, stats: ResourceStats | null): string[] {
+  const names = Object.keys({ ...before.limits, ...after.limits });
+  const inherited = (before.own ?? []).filter((path) => !isOwn(after.own ?? [], path));
+  const hasParent = Boolean(templateAbove(after) ?? after.plan);
+  return [
+    ...names.flatMap((name) => limitLine(name, before, after, stats)),
+    ...changedLines(settingWords(before), settingWords(after), NONE),
+    ...changedLines(switchWords(before), switchWords(after), "default"),
+    ...(hasParent && inherited.length > 0 ? [`No longer set here: ${inherited.join(", ")}.`] : []),
+  ];
+}
 
-  if (edits.grants && edits.grants !== grantsOf(resource)) {
-    change.patch.grants = edits.grants;
-    change.lines.push(`Grants: ${grantsOf(resource)} → ${edits.grants}.`);
-  }
-
-  if (adaptive !== wasAdaptive) {
-    change.patch.feedback = { adaptive };
-    change.lines.push(
-      adaptive
-        ? "Adaptive: off → on."
-        : "Adaptive: on → off. A token bucket then admits its burst on top of its quota.",
-    );
-  }
-
-  if (edits.copies !== undefined && edits.copies !== Boolean(resource.regional_copies)) {
-    change.patch.regional_copies = edits.copies;
-    change.lines.push(
-      edits.copies
-        ? "Regional copies: off → on. The usage is kept."
-        : "Regional copies: on → off. Regional resources that enforce this budget then reject its requests.",
-    );
-  }
-  return change;
+/** Returns one line for each limit and each notable setting of a new definition. */
+export function definitionLines(definition: Resource): string[] {
+  const above = templateAbove(definition);
+  const switches = [...switchWords(definition)].filter(([, value]) => value === "on" || value === "fast");
+  return [
+    ...Object.keys(definition.limits).map((name) => `${name}: ${clauses(definition, name).join(", ")}.`),
+    ...[...settingWords(definition), ...switches].map(([label, value]) => `${label}: ${value}.`),
+    ...(above ? [`It overrides the template ${textOf(above)}.`] : []),
+  ];
 }

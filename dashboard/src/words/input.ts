@@ -2,7 +2,7 @@
 
 import { MILLION, money } from "./money.ts";
 
-export type Parsed = { value: number; error?: undefined } | { value?: undefined; error: string };
+export type Parsed<T = number> = { value: T; error?: undefined } | { value?: undefined; error: string };
 
 /** The server's bounds. */
 const AMOUNT_MAX = 2n ** 53n;

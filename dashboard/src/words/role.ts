@@ -17,8 +17,12 @@ export function hasPrefix(definition: Resource): definition is PrefixTemplate {
   return "match" in definition && typeof definition.match === "string";
 }
 
+export function isTemplate(definition: Resource): boolean {
+  return "instances" in definition;
+}
+
 export function isPlan(definition: Resource): boolean {
-  return "instances" in definition && !hasPrefix(definition);
+  return isTemplate(definition) && !hasPrefix(definition);
 }
 
 /** Returns a resource's name, or a template's prefix. */
@@ -36,7 +40,7 @@ export function templateOf(name: string, definitions: Resource[]): Template | un
 
 /** Returns the definition that a template gives to a name. */
 export function instanceOf(
-  { match: _match, instances: _instances, ...template }: Template,
+  { match: _match, instances: _instances, own: _own, follows: _follows, ...template }: Template,
   name: string,
 ): Resource {
   return { ...template, name, template: template.name };
@@ -51,7 +55,10 @@ export function mayBeBudget(definition: Resource): boolean {
   return hasOnlyRates && budgetRanges(definition, "").length === 0;
 }
 
-/** `isComplete` is false if definitions may be missing. A limit on spend then identifies a budget. */
+/**
+ * A limit on spend also identifies a budget that nothing names yet, unless it has lanes. `isComplete` is false
+ * if definitions may be missing.
+ */
 export function roleOf(subject: Resource, definitions: Resource[], isComplete: boolean): Role {
   if (!mayBeBudget(subject)) return { isBudget: false, needsCopies: false, sources: [] };
   const covered = isPlan(subject) ? definitions.filter(({ plan }) => plan === subject.name) : [subject];
@@ -64,22 +71,10 @@ export function roleOf(subject: Resource, definitions: Resource[], isComplete: b
   const hasCopies = subject.regional_copies === true;
   const limitsSpend = Object.entries(subject.limits).some(([name, limit]) => isSpend(name, limit));
   return {
-    isBudget: hasCopies || sources.length > 0 || (limitsSpend && !isComplete),
+    isBudget: hasCopies || sources.length > 0 || (limitsSpend && !(isComplete && hasEntries(subject.lanes))),
     needsCopies: hasCopies && (!isComplete || sources.some(({ placement }) => placement !== "global")),
     sources,
   };
-}
-
-/** Returns true if a budget still works with the definition of its template. */
-export function keepsBudget(template: Resource, { needsCopies, sources }: Role): boolean {
-  const limitsSpend = Object.values(template.limits).some((limit) => limit.cost === "spend");
-  return (
-    mayBeBudget(template) &&
-    template.grants !== "fast" &&
-    !hasEntries(template.lanes) &&
-    (!needsCopies || template.regional_copies === true) &&
-    (!limitsSpend || sources.every((source) => hasEntries(source.prices)))
-  );
 }
 
 export function recordsUsage({ usage_days, prices }: Resource): boolean {

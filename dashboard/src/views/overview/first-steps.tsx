@@ -1,11 +1,11 @@
 import { useTarget } from "../../live/cluster.ts";
 import { Code, Empty } from "../../ui/parts.tsx";
-import { EMPTY_DRAFT, FIRST_SHAPE, make } from "../../words/shapes.ts";
+import { FIRST_SHAPE } from "../../words/shapes.ts";
 import { curlPut } from "../../words/snippets.ts";
 
 /** Getting-started instructions for a cluster without resources. */
 export function FirstSteps() {
-  const line = curlPut(useTarget(), FIRST_SHAPE.name, make(FIRST_SHAPE, EMPTY_DRAFT).body);
+  const line = curlPut(useTarget(), FIRST_SHAPE.name, FIRST_SHAPE.start);
   return (
     <Empty title="No resources yet">
       <p>

@@ -3,23 +3,17 @@
 import { useState } from "preact/hooks";
 import { Field } from "../../ui/field.tsx";
 import { isAdaptive } from "../../words/change.ts";
-import {
-  type LaneEdits,
-  type LaneField,
-  laneChange,
-  laneNameOf,
-  laneRemoval,
-} from "../../words/lane-change.ts";
+import { type LaneEdits, type LaneField, laneChange, laneNameOf } from "../../words/lane-change.ts";
 import { limitWords } from "../../words/limits.ts";
 import { textOf } from "../../words/names.ts";
-import { type EditProps, PatchDialog } from "./patch-dialog.tsx";
+import { type EditProps, PatchDialog } from "../editor/patch-dialog.tsx";
 
 /** `lane` is the lane or prefix to change. If it is empty, the dialog asks for one. */
 export function EditLane({ lane, resource, ...dialog }: EditProps & { lane: string }) {
   const [base, setBase] = useState(resource);
   const [typed, setTyped] = useState("");
   const [edits, setEdits] = useState<LaneEdits>(new Map());
-  const { weight, amounts, lines, patch } = laneChange(base, lane || laneNameOf(typed), edits);
+  const { weight, amounts, patch } = laneChange(base, lane || laneNameOf(typed), edits);
 
   const field = ({ label, text, error, isMoney }: LaneField, hint: string) => (
     <Field
@@ -36,7 +30,7 @@ export function EditLane({ lane, resource, ...dialog }: EditProps & { lane: stri
 
   const title = `Change ${lane ? `the lane ${textOf(lane)}` : "a lane"} of ${textOf(resource.name)}`;
   return (
-    <PatchDialog {...dialog} title={title} base={base} onRebase={setBase} lines={lines} patch={patch}>
+    <PatchDialog {...dialog} title={title} base={base} onRebase={setBase} patch={patch}>
       {!lane && (
         <Field
           label="Lane"
@@ -48,7 +42,7 @@ export function EditLane({ lane, resource, ...dialog }: EditProps & { lane: stri
       )}
       {field(weight, "The lane's share while lanes compete.")}
       {Object.entries(base.limits).map(([name, limit]) => (
-        <fieldset key={name} class="limit-edit lane-edit">
+        <fieldset key={name} class="limit-edit pairs">
           <legend>
             <code>{name}</code> <span class="muted">{limitWords(name, limit, isAdaptive(base))}</span>
           </legend>
@@ -63,8 +57,10 @@ export function RemoveLane({ lane, resource, ...dialog }: EditProps & { lane: st
   const [base, setBase] = useState(resource);
   const title = `Remove the settings of the lane ${textOf(lane)}`;
   return (
-    <PatchDialog {...dialog} title={title} base={base} onRebase={setBase} {...laneRemoval(base, lane)}>
-      <p>Its waiting and held leases are kept.</p>
+    <PatchDialog {...dialog} title={title} base={base} onRebase={setBase} patch={{ lanes: { [lane]: null } }}>
+      <p>
+        Its waiting and held leases are kept. The settings of a matching prefix, if any, then apply to it.
+      </p>
     </PatchDialog>
   );
 }

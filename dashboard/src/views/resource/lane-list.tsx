@@ -7,8 +7,8 @@ import { disabledBy, Figure, Meter } from "../../ui/parts.tsx";
 import { compact } from "../../words/format.ts";
 import { type LaneRow, laneRows, prefixOf, shareWords } from "../../words/lanes.ts";
 import { textOf } from "../../words/names.ts";
+import type { EditProps } from "../editor/patch-dialog.tsx";
 import { EditLane, RemoveLane } from "./edit-lane.tsx";
-import type { EditProps } from "./patch-dialog.tsx";
 
 function Usage({ row: { usage, share } }: { row: LaneRow }) {
   if (!usage) return <td colSpan={5} />;

@@ -13,10 +13,10 @@ import { Denial } from "../../ui/key-button.tsx";
 import { Empty, Problem } from "../../ui/parts.tsx";
 import { textOf } from "../../words/names.ts";
 import { instanceOf, templateOf } from "../../words/role.ts";
+import { resourceEdit } from "../editor/patch-dialog.tsx";
 import { Charts } from "./charts.tsx";
 import { EditButtons } from "./edit-buttons.tsx";
 import { LimitList } from "./limit-list.tsx";
-import { resourceEdit } from "./patch-dialog.tsx";
 import { PauseButton } from "./pause.tsx";
 
 /** Returns a placement that has history for the name, and rejects if there is none. */

@@ -16,6 +16,8 @@ import { textOf } from "../../words/names.ts";
 import { templateOf } from "../../words/role.ts";
 import { Spending } from "../budget/spending.tsx";
 import { Standing } from "../budget/standing.tsx";
+import { resourceEdit } from "../editor/patch-dialog.tsx";
+import { ReturnButton } from "../editor/return.tsx";
 import { Accounting } from "./accounting.tsx";
 import { Blocking } from "./blocking.tsx";
 import { Charts } from "./charts.tsx";
@@ -25,7 +27,6 @@ import { Holders } from "./holders.tsx";
 import { LaneList } from "./lane-list.tsx";
 import { LimitList } from "./limit-list.tsx";
 import { Missing } from "./missing.tsx";
-import { resourceEdit } from "./patch-dialog.tsx";
 import { PauseButton } from "./pause.tsx";
 import { QueueList } from "./queue-list.tsx";
 import { RemoveButton } from "./remove.tsx";
@@ -66,8 +67,10 @@ function Details({ model, resource }: { model: ResourceModel; resource: Resource
   const [refreshes, setRefreshes] = useState(0);
   const role = useRole(resource, model.hasLeases.value, refreshes);
   const { isBudget } = role;
-  const overridden = resource.template ? undefined : templateOf(name, role.definitions.value?.items ?? []);
-  const template = resource.template ?? overridden?.name;
+  const overridden = resource.template
+    ? undefined
+    : (resource.follows ?? templateOf(name, role.definitions.value?.items ?? [])?.name);
+  const template = resource.template ?? overridden;
   const snapshot = model.snapshot.value;
   const changedAt = model.changedAt.value;
   const edit = resourceEdit(resource, () => model.refresh());
@@ -103,16 +106,15 @@ function Details({ model, resource }: { model: ResourceModel; resource: Resource
           )}
         </p>
         <div class="head-actions">
-          {!resource.template && (
-            <RemoveButton
-              stats={snapshot?.stats}
+          {overridden && (
+            <ReturnButton
               resource={resource}
-              role={role}
               template={overridden}
-              onStale={reloadRole}
+              stats={snapshot?.stats}
               onDone={edit.onDone}
             />
           )}
+          {!template && <RemoveButton resource={resource} role={role} />}
           <EditButtons edit={edit} role={role} stats={snapshot?.stats ?? null}>
             <PauseButton model={model} isBudget={isBudget} />
           </EditButtons>

@@ -10,6 +10,7 @@ import { Empty, Problem } from "../../ui/parts.tsx";
 import { plural } from "../../words/format.ts";
 import { textOf } from "../../words/names.ts";
 import { hasPrefix, startOf } from "../../words/role.ts";
+import { DeleteTemplateButton } from "../editor/delete-template.tsx";
 import { Accounting } from "../resource/accounting.tsx";
 import { EditButtons } from "../resource/edit-buttons.tsx";
 import { LaneList } from "../resource/lane-list.tsx";
@@ -67,6 +68,7 @@ function Details({ template, error, onDone }: Props) {
           {template.grants === "fast" && " · fast grants"} · version {template.version}
         </p>
         <div class="head-actions">
+          <DeleteTemplateButton template={template} role={role} />
           <EditButtons edit={edit} role={role} stats={null} />
         </div>
         <Denial of={template} />
