@@ -1,11 +1,10 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import { keyVersion } from "./api/client.ts";
 import { cluster } from "./live/cluster.ts";
 import { pageOf, type Route, route } from "./router.ts";
 import { DiscardDialog } from "./ui/discard-dialog.tsx";
 import { KeyButton } from "./ui/key-button.tsx";
-import { KeyBanner, KeyDialog } from "./ui/key-dialog.tsx";
+import { KeyGate } from "./ui/key-dialog.tsx";
 import { LinkBadge, LostBanner, shownLink } from "./ui/link-badge.tsx";
 import { Outcome } from "./ui/outcome.tsx";
 import { Empty } from "./ui/parts.tsx";
@@ -85,21 +84,19 @@ function Header({ view }: { view: Route["view"] }) {
 }
 
 function View({ of }: { of: Route }) {
-  // A new key remounts the view, which retries the rejected requests.
-  const key = keyVersion.value;
   switch (of.view) {
     case "overview":
-      return <OverviewPage key={key} />;
+      return <OverviewPage />;
     case "resource":
-      return <ResourcePage key={`${of.name}@${key}`} name={of.name} />;
+      return <ResourcePage key={of.name} name={of.name} />;
     case "templates":
-      return <TemplatesPage key={key} />;
+      return <TemplatesPage />;
     case "template":
-      return <TemplatePage key={`${of.name}@${key}`} name={of.name} />;
+      return <TemplatePage key={of.name} name={of.name} />;
     case "usage":
-      return <UsagePage key={key} query={of.query} />;
+      return <UsagePage query={of.query} />;
     case "cluster":
-      return <ClusterPage key={key} />;
+      return <ClusterPage />;
     case "new":
       return <CreatePage key={of.isTemplate} isTemplate={of.isTemplate} />;
     case "unknown":
@@ -144,13 +141,13 @@ export function App() {
       </button>
       <Header view={shown.view} />
       <LostBanner />
-      <KeyBanner />
       <main ref={main} id="main" tabIndex={-1} class={shownLink.value?.state === "lost" ? "stale" : ""}>
-        <Outcome page={pageOf(shown)} />
-        <DiscardDialog page={pageOf(shown)} />
-        <View of={shown} />
+        <KeyGate needsRead={shown.view !== "new"}>
+          <Outcome page={pageOf(shown)} />
+          <DiscardDialog page={pageOf(shown)} />
+          <View of={shown} />
+        </KeyGate>
       </main>
-      <KeyDialog />
     </>
   );
 }

@@ -1,14 +1,18 @@
 import { createServer, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import { call, failureWords, get, giveKey, keyRefused, keyWanted } from "../src/api/client.ts";
+import { call, failureWords, get } from "../src/api/client.ts";
+import { apiKey, keyRefusal, setKey } from "../src/api/session.ts";
 
 /** A server whose responses the tests complete, in the order that they choose. */
 const server = createServer();
 
 beforeAll(() => new Promise<void>((done) => server.listen(0, "127.0.0.1", done)));
 afterAll(() => void server.close());
-beforeEach(() => giveKey(""));
+beforeEach(() => {
+  setKey(null);
+  keyRefusal.value = null;
+});
 
 /** Sends a request. Returns a function that responds, and waits until the client has seen the response. */
 async function pending(): Promise<(status: number) => Promise<void>> {
@@ -21,30 +25,23 @@ async function pending(): Promise<(status: number) => Promise<void>> {
   };
 }
 
-const prompt = () => ({ refused: keyRefused.value, open: keyWanted.value });
+const session = () => [apiKey(), keyRefusal.value];
 
 test("a late 401 for the previous key does not reject the new key", async () => {
   const [first, late] = [await pending(), await pending()];
   await first(401);
-  expect(prompt()).toEqual({ refused: true, open: true });
-  giveKey("rq_right");
+  expect(session()).toEqual([null, "missing"]);
+  setKey("rq_right");
   await late(401);
-  expect(prompt()).toEqual({ refused: false, open: false });
+  expect(session()).toEqual(["rq_right", null]);
 });
 
 test("a late success for the previous key does not accept the new key", async () => {
   const late = await pending();
-  giveKey("rq_wrong");
-  await (await pending())(401);
+  setKey("rq_wrong");
   await late(200);
-  expect(prompt()).toEqual({ refused: true, open: true });
-});
-
-test("the prompt closes when a retry with the same key succeeds", async () => {
-  giveKey("rq_new");
   await (await pending())(401);
-  await (await pending())(200);
-  expect(prompt()).toEqual({ refused: false, open: false });
+  expect(session()).toEqual([null, "invalid"]);
 });
 
 test("only a write whose connection breaks may have taken effect", async () => {

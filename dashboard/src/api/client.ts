@@ -1,10 +1,8 @@
 // API requests: adds the API key, percent-encodes paths, and throws problem responses as errors.
 
-import { signal } from "@preact/signals";
 import { parseEscaped } from "../words/escape.ts";
+import { apiKey, keyVersion, noteResponse } from "./session.ts";
 import type { Problem } from "./types.ts";
-
-const KEY = "ratequeue-key";
 
 /** The time for a response to begin. A node gives up sooner, so that its own error arrives first. */
 export const HEADERS_MS = 20_000;
@@ -16,46 +14,6 @@ const BASE = globalThis.location?.pathname.replace(/\/[^/]*$/, "") ?? "";
 
 /** The URL at which clients reach the node. */
 export const NODE_URL = (globalThis.location?.origin ?? "") + BASE;
-
-/** True while the server rejects requests because the API key is missing or insufficient. */
-export const keyRefused = signal(false);
-
-/** True while the API key dialog is open. */
-export const keyWanted = signal(false);
-
-/** Incremented when the key changes, so that failed requests are retried. */
-export const keyVersion = signal(0);
-
-function session(): Storage | null {
-  try {
-    return globalThis.sessionStorage ?? null;
-  } catch {
-    return null; // Storage is disabled in this browser.
-  }
-}
-
-// Without storage, the key lasts until the page is closed.
-let key = session()?.getItem(KEY) ?? null;
-
-/** Stores a key for this browser session. */
-export function giveKey(given: string): void {
-  key = given.trim() || null;
-  if (key) session()?.setItem(KEY, key);
-  else session()?.removeItem(KEY);
-  keyWanted.value = false;
-  keyRefused.value = false;
-  keyVersion.value += 1;
-}
-
-/** Forgets the key. The reload discards everything that the page has read with it. */
-export function signOut(): void {
-  session()?.removeItem(KEY);
-  location.reload();
-}
-
-export function hasKey(): boolean {
-  return key !== null;
-}
 
 export class ApiError extends Error {
   constructor(readonly problem: Problem) {
@@ -69,6 +27,8 @@ export class ApiError extends Error {
 }
 
 const TOO_LATE = "The node did not respond in time.";
+/** Replaces the server's message, which names only a scope that the key may well have for other names. */
+const NOT_READABLE = "Your API key may not read this. Select the key in the header to see what it may read.";
 
 export class TimeoutError extends Error {
   constructor() {
@@ -86,24 +46,13 @@ export function failureWords(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-/** Opens or closes the key dialog, according to a response to the current key. */
-function updateKeyPrompt(response: Response): void {
-  const refused = response.status === 401;
-  // Prompt only once, so that a user who chose "Not now" is not asked at every retry.
-  if ((refused || response.ok) && refused !== keyRefused.value) {
-    keyRefused.value = refused;
-    keyWanted.value = refused;
-  }
-}
-
-/** Sends a request with the API key, and prompts for another key if the server rejects it. */
+/** Sends a request with the API key. */
 export async function send(path: string, init: RequestInit, transport = fetch): Promise<Response> {
-  const sentVersion = keyVersion.peek();
+  const [key, version] = [apiKey(), keyVersion.peek()];
   const headers = new Headers(init.headers);
   if (key) headers.set("Authorization", `Bearer ${key}`);
   const response = await transport(BASE + path, { ...init, headers, cache: "no-store" });
-  // A response to an earlier key proves nothing about the current key.
-  if (sentVersion === keyVersion.peek()) updateKeyPrompt(response);
+  noteResponse(response, version);
   return response;
 }
 
@@ -165,6 +114,9 @@ export async function call<T>(path: string, options: Options = {}): Promise<T> {
     return await within(BODY_MS, bodyOf<T>(response), abort);
   } catch (failure) {
     const error = late.signal.aborted ? new TimeoutError() : failure;
+    if (init.method === "GET" && error instanceof ApiError && error.status === 403) {
+      throw new ApiError({ ...error.problem, detail: NOT_READABLE });
+    }
     if (init.method === "GET" || error instanceof ApiError) throw error;
     throw new Error(`${failureWords(error)} The change may have taken effect.`);
   }

@@ -3,7 +3,7 @@
 import { createParser, type EventSourceMessage } from "eventsource-parser";
 import { parseEscaped } from "../words/escape.ts";
 import { Backoff } from "./backoff.ts";
-import { ApiError, failureWords, keyVersion, query, refuse, send } from "./client.ts";
+import { ApiError, failureWords, query, refuse, send } from "./client.ts";
 import { type Slot, TabSlot } from "./slots.ts";
 import type { LogEvent } from "./types.ts";
 
@@ -81,8 +81,6 @@ export class EventStream {
   async run(): Promise<void> {
     const { onLink } = this.options;
     onLink({ state: "connecting" });
-    // Retry at once with a new key.
-    const unsubscribe = keyVersion.subscribe(() => this.#wake?.());
 
     const { slot } = this.host;
     const leave = slot.join(() => (this.#wake ? this.#wake() : this.#yield()));
@@ -112,7 +110,6 @@ export class EventStream {
       await this.#pauseOrWake(ms);
     }
     leave();
-    unsubscribe();
   }
 
   close(): void {

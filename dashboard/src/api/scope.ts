@@ -1,10 +1,11 @@
 import { patternsOf } from "../words/scopes.ts";
-import { ApiError, get, hasKey } from "./client.ts";
+import { ApiError, get } from "./client.ts";
+import { apiKey } from "./session.ts";
 import type { KeyView } from "./types.ts";
 
 /** Describes the API key in use. Returns null if there is none, or if the node does not require one. */
 export async function readKey(signal?: AbortSignal): Promise<KeyView | null> {
-  if (!hasKey()) return null;
+  if (!apiKey()) return null;
   try {
     return await get<KeyView>("/v1/keys/self", signal);
   } catch (failure) {

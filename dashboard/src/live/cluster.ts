@@ -2,7 +2,7 @@
 
 import { signal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { failureWords, get, keyVersion, NODE_URL } from "../api/client.ts";
+import { failureWords, get, NODE_URL } from "../api/client.ts";
 import type { Link } from "../api/events.ts";
 import type { ClusterView, NodeItem } from "../api/types.ts";
 import type { Target } from "../words/snippets.ts";
@@ -79,7 +79,7 @@ export function watchCluster(everyMs: number, withNodes: boolean): () => void {
 export function useTarget(): Target {
   useEffect(() => {
     if (!cluster.value) void readCluster();
-  }, [keyVersion.value]);
+  }, []);
   return { origin: NODE_URL, view: cluster.value };
 }
 

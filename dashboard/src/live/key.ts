@@ -1,29 +1,29 @@
 // The API key in use, and the changes that it does not allow.
 
 import { signal } from "@preact/signals";
-import { keyVersion } from "../api/client.ts";
 import { readKey } from "../api/scope.ts";
+import { apiKey, keyVersion } from "../api/session.ts";
 import type { KeyView, Resource } from "../api/types.ts";
 import { textOf } from "../words/names.ts";
 import { hasPrefix, isPlan } from "../words/role.ts";
 import { allows } from "../words/scopes.ts";
 
-const RETRY_MS = 5_000;
+const POLL_MS = 3_000;
 
 /** Null without a key, and until it is read. Every control is then enabled, and the server decides. */
 export const currentKey = signal<KeyView | null>(null);
 
-/** Reads the key's description at the start, and whenever the user enters another key. */
+/** Polls the key's description, so that a page without requests of its own also notices a revocation. */
 export function watchKey(): void {
   keyVersion.subscribe((version) => {
     const read = async () => {
-      const key = await readKey().catch(() => undefined);
+      const key = await readKey().catch(() => null);
       if (version !== keyVersion.peek()) return;
-      if (key === undefined) setTimeout(read, RETRY_MS);
-      else currentKey.value = key;
+      if (key && JSON.stringify(key) !== JSON.stringify(currentKey.peek())) currentKey.value = key;
+      setTimeout(read, POLL_MS);
     };
     currentKey.value = null;
-    void read();
+    if (apiKey()) void read();
   });
 }
 

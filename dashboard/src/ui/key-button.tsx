@@ -1,7 +1,7 @@
 // The header's button that names the API key, and its dialog with the scopes and "Sign out".
 
 import { useState } from "preact/hooks";
-import { hasKey, keyVersion, signOut } from "../api/client.ts";
+import { apiKey, keyVersion, signOut } from "../api/session.ts";
 import type { KeyAction, KeyView, Resource } from "../api/types.ts";
 import { currentKey, denialOf } from "../live/key.ts";
 import { textOf } from "../words/names.ts";
@@ -48,7 +48,7 @@ export function KeyButton() {
   const [open, setOpen] = useState(false);
   keyVersion.value; // Rerender when a key is entered.
   const key = currentKey.value;
-  if (!hasKey()) return null;
+  if (!apiKey()) return null;
   const close = () => setOpen(false);
   return (
     <>

@@ -1,7 +1,6 @@
 // The connection status. After a disconnect, it also shows the time until the next attempt.
 
 import { signal } from "@preact/signals";
-import { keyRefused } from "../api/client.ts";
 import type { Link } from "../api/events.ts";
 import { tick } from "../live/ticker.ts";
 import { duration } from "../words/format.ts";
@@ -33,7 +32,7 @@ export function LostBanner() {
   const link = shownLink.value;
   tick.value; // Rerender to update the countdown.
   const now = Date.now();
-  if (link?.state !== "lost" || keyRefused.value || now - link.since < BANNER_AFTER_MS) return null;
+  if (link?.state !== "lost" || now - link.since < BANNER_AFTER_MS) return null;
   const next = link.retryAt - now;
   return (
     <div class="banner">
