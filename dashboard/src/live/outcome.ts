@@ -1,7 +1,7 @@
 // Sends writes, and keeps the result of the last one for display.
 
 import { signal } from "@preact/signals";
-import { ApiError, call, idempotencyKey, query } from "../api/client.ts";
+import { ApiError, call, failureWords, idempotencyKey, query } from "../api/client.ts";
 import { pageOf, parseRoute } from "../router.ts";
 
 interface Outcome {
@@ -12,6 +12,9 @@ interface Outcome {
 }
 
 export const outcome = signal<Outcome | null>(null);
+
+/** The number of writes that are on their way from a page that the user has left. */
+export const writesLeftBehind = signal(0);
 
 interface DiscardPrompt {
   /** The server's description of what would be lost. */
@@ -73,20 +76,41 @@ export function conditionOf(version: number | undefined): Record<string, string>
   return version ? { "If-Match": `"${version}"` } : {};
 }
 
-/** Sends a write, and shows its result with the server's warnings. The caller shows an error. */
+const currentPage = () => pageOf(parseRoute(location.hash));
+
+/**
+ * Sends a write, and shows its result with the server's warnings. The caller shows an error. If the user has
+ * left the page meanwhile, they stay where they are, and get the result or the error there.
+ */
 export async function write<T>(path: string, request: Write<T>): Promise<void> {
   const { method, body, parameters, version, discardsUsage, message, warning, href } = request;
-  outcome.value = null;
-  const result = await withConsent((isConfirmed) =>
-    call<T & ({ warnings?: string[] } | undefined)>(
-      path + query({ ...parameters, discard_usage: isConfirmed || discardsUsage ? "true" : "" }),
-      { method, body, headers: { ...conditionOf(version), "Idempotency-Key": idempotencyKey() } },
-    ),
-  );
-  if (href) location.hash = href;
-  outcome.value = {
-    page: pageOf(parseRoute(location.hash)),
-    message: typeof message === "string" ? message : message(result),
-    warnings: [...(warning ? [warning] : []), ...(result?.warnings ?? [])],
+  const page = currentPage();
+  let hasLeft = false;
+  const watch = () => {
+    if (hasLeft || currentPage() === page) return;
+    hasLeft = true;
+    writesLeftBehind.value += 1;
   };
+  const show = (message: string, warnings: string[]) => {
+    outcome.value = { page: currentPage(), message, warnings };
+  };
+  outcome.value = null;
+  addEventListener("hashchange", watch);
+  try {
+    const result = await withConsent((isConfirmed) =>
+      call<T & ({ warnings?: string[] } | undefined)>(
+        path + query({ ...parameters, discard_usage: isConfirmed || discardsUsage ? "true" : "" }),
+        { method, body, headers: { ...conditionOf(version), "Idempotency-Key": idempotencyKey() } },
+      ),
+    );
+    if (href && !hasLeft) location.hash = href;
+    const warnings = [...(warning ? [warning] : []), ...(result?.warnings ?? [])];
+    show(typeof message === "string" ? message : message(result), warnings);
+  } catch (failure) {
+    if (hasLeft) show("The change that you sent earlier has failed.", [failureWords(failure)]);
+    throw failure;
+  } finally {
+    removeEventListener("hashchange", watch);
+    if (hasLeft) writesLeftBehind.value -= 1;
+  }
 }

@@ -1,15 +1,13 @@
 // The state of a resource's page: its limits, its waiting and held leases, and its recent events.
 
 import { batch, signal } from "@preact/signals";
-import { ApiError, failureWords, get, leasePath, query, resourcePath, TimeoutError } from "../api/client.ts";
+import { ApiError, failureWords, get, query, resourcePath, TimeoutError } from "../api/client.ts";
 import { EventStream, type Link } from "../api/events.ts";
 import { readJournal } from "../api/journal.ts";
 import type { Lease, LogEvent, Page, Resource, ResourceStats } from "../api/types.ts";
-import { textOf } from "../words/names.ts";
 import { clock } from "./clock.ts";
 import { cluster } from "./cluster.ts";
 import { Decisions } from "./decisions.ts";
-import { write } from "./outcome.ts";
 import { changed } from "./ticker.ts";
 
 /** The number of leases that a list shows initially. */
@@ -217,31 +215,6 @@ export class ResourceModel {
   /** Reads the definition and the usage again, after a change. */
   refresh(): void {
     void this.readResource();
-    this.#now();
-  }
-
-  pause(forMs: number | undefined, reason: string | undefined): Promise<void> {
-    return this.#post(
-      resourcePath(this.name, "/pause"),
-      { for_ms: forMs, reason },
-      `${textOf(this.name)} was paused.`,
-    );
-  }
-
-  resume(): Promise<void> {
-    const message = this.snapshot.value?.stats.paused
-      ? `${textOf(this.name)} was resumed.`
-      : "The provider's feedback was reset.";
-    return this.#post(resourcePath(this.name, "/resume"), {}, message);
-  }
-
-  /** Cancels a waiting lease, or revokes a held one. */
-  end({ id }: Lease): Promise<void> {
-    return this.#post(leasePath(id, "/release"), {}, `Lease ${id} has ended.`);
-  }
-
-  async #post(path: string, body: unknown, message: string): Promise<void> {
-    await write(path, { method: "POST", body, message });
     this.#now();
   }
 }

@@ -10,9 +10,11 @@ interface DialogProps {
   onClose: () => void;
   children: ComponentChildren;
   wide?: boolean;
+  /** True while a request is on its way. The dialog then stays open, because the request cannot be recalled. */
+  busy?: boolean;
 }
 
-export function Dialog({ title, onClose, children, wide }: DialogProps) {
+export function Dialog({ title, onClose, children, wide, busy = false }: DialogProps) {
   const element = useRef<HTMLDialogElement>(null);
   const id = useId();
 
@@ -32,11 +34,20 @@ export function Dialog({ title, onClose, children, wide }: DialogProps) {
       aria-labelledby={id}
       onCancel={(event) => {
         event.preventDefault();
-        onClose();
+        if (!busy) onClose();
       }}
+      // A browser closes the element on a repeated Escape, whatever the handler above does.
+      onClose={({ currentTarget }) => currentTarget.isConnected && currentTarget.showModal()}
     >
       <h2 id={id}>{title}</h2>
-      {children}
+      <fieldset class="dialog-body" disabled={busy}>
+        {children}
+      </fieldset>
+      {busy && (
+        <p class="sending muted" role="status">
+          Sending… This can no longer be cancelled.
+        </p>
+      )}
     </dialog>
   );
 }
@@ -55,7 +66,9 @@ export function Confirm({ title, action, onClose, run, children }: ConfirmProps)
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState("");
 
-  const go = async () => {
+  const submit = async (event: Event) => {
+    event.preventDefault();
+    if (busy) return;
     setBusy(true);
     setError("");
     try {
@@ -68,17 +81,19 @@ export function Confirm({ title, action, onClose, run, children }: ConfirmProps)
   };
 
   return (
-    <Dialog title={title} onClose={onClose}>
-      {children}
-      {error && <Problem text={error} />}
-      <div class="actions">
-        <button type="button" class="button" onClick={onClose}>
-          Back
-        </button>
-        <button type="button" class="button danger" disabled={busy} onClick={go}>
-          {action}
-        </button>
-      </div>
+    <Dialog title={title} onClose={onClose} busy={busy}>
+      <form onSubmit={submit}>
+        {children}
+        {error && <Problem text={error} />}
+        <div class="actions">
+          <button type="button" class="button" onClick={onClose}>
+            Back
+          </button>
+          <button type="submit" class="button danger">
+            {action}
+          </button>
+        </div>
+      </form>
     </Dialog>
   );
 }

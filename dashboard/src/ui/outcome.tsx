@@ -1,7 +1,7 @@
 // The result of the last write. It stays in view, because the write's button may be far down the page.
 
 import { useEffect } from "preact/hooks";
-import { outcome } from "../live/outcome.ts";
+import { outcome, writesLeftBehind } from "../live/outcome.ts";
 import { pieces } from "../words/blocks.ts";
 import { Words } from "./parts.tsx";
 
@@ -15,7 +15,13 @@ export function Outcome({ page }: { page: string }) {
   }, [page]);
 
   const shown = outcome.value;
-  if (shown?.page !== page) return null;
+  if (shown?.page !== page) {
+    return writesLeftBehind.value === 0 ? null : (
+      <div class="done warning" role="status">
+        Your change is still on its way. Leaving its page has not cancelled it.
+      </div>
+    );
+  }
   const warns = shown.warnings.length > 0;
   return (
     <div class={warns ? "done warning" : "done"}>

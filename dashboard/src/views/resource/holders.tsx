@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import type { Lease } from "../../api/types.ts";
+import { revoke } from "../../live/actions.ts";
 import { leaseDenialOf } from "../../live/key.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
@@ -89,7 +90,7 @@ export function Holders({ model }: { model: ResourceModel }) {
           title="Revoke this held lease?"
           action="Revoke the lease"
           onClose={() => setEnding(null)}
-          run={() => model.end(ending)}
+          run={() => revoke(model, ending)}
         >
           <p>
             Lease <code class="break">{ending.id}</code>, load {load(ending.load)}, ends now, and what it

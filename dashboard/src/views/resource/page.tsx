@@ -114,7 +114,7 @@ function Details({ model, resource }: { model: ResourceModel; resource: Resource
               onDone={edit.onDone}
             />
           )}
-          {!template && <RemoveButton resource={resource} role={role} />}
+          {!template && <RemoveButton resource={resource} stats={snapshot?.stats} role={role} />}
           <EditButtons edit={edit} role={role} stats={snapshot?.stats ?? null}>
             <PauseButton model={model} isBudget={isBudget} />
           </EditButtons>

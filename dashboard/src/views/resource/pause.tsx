@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { failureWords } from "../../api/client.ts";
+import { pause, resume } from "../../live/actions.ts";
 import { denialOf } from "../../live/key.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { Confirm } from "../../ui/dialog.tsx";
@@ -25,7 +26,7 @@ interface Props {
 function PauseDialog({ model, isBudget, onDone, onClose }: Props & { onClose: () => void }) {
   const [forMs, setForMs] = useState("");
   const [reason, setReason] = useState("");
-  const run = () => model.pause(Number(forMs) || undefined, reason.trim() || undefined).then(onDone);
+  const run = () => pause(model, Number(forMs) || undefined, reason.trim() || undefined).then(onDone);
   return (
     <Confirm
       title={`Pause ${textOf(model.name)}?`}
@@ -57,19 +58,24 @@ function PauseDialog({ model, isBudget, onDone, onClose }: Props & { onClose: ()
   );
 }
 
+/** Ignores the second click of a double click, which would hit the button that has replaced the first one. */
+const once = (action: () => void) => (event: MouseEvent) => event.detail < 2 && action();
+
 export function PauseButton({ model, isBudget, onDone }: Props) {
   const [asking, setAsking] = useState(false);
+  const [isResuming, setResuming] = useState(false);
   const [error, setError] = useState("");
   const stats = model.snapshot.value?.stats;
   const paused = stats?.paused;
   const clears = stats ? resumeWords(stats) : "";
   const denied = disabledBy(denialOf(model.name));
-  const resume = () => {
+  const onResume = () => {
     setError("");
-    model
-      .resume()
+    setResuming(true);
+    resume(model, paused)
       .then(onDone)
-      .catch((failure: unknown) => setError(failureWords(failure)));
+      .catch((failure: unknown) => setError(failureWords(failure)))
+      .finally(() => setResuming(false));
   };
 
   return (
@@ -80,15 +86,16 @@ export function PauseButton({ model, isBudget, onDone }: Props) {
           type="button"
           class={paused ? "button primary" : "button"}
           title={clears}
+          disabled={isResuming}
           {...denied}
-          onClick={resume}
+          onClick={once(onResume)}
         >
           {paused ? "Resume" : "Reset feedback"}
         </button>
       )}
       {/* A pause that a 429 caused ends soon, so a manual one may replace it. */}
       {paused?.cause !== "manual" && (
-        <button type="button" class="button" {...denied} onClick={() => setAsking(true)}>
+        <button type="button" class="button" {...denied} onClick={once(() => setAsking(true))}>
           Pause
         </button>
       )}

@@ -2,13 +2,14 @@
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Lease } from "../../api/types.ts";
+import { cancel } from "../../live/actions.ts";
 import { leaseDenialOf } from "../../live/key.ts";
 import { LISTED, LISTED_MOST, type ResourceModel } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
 import { Confirm } from "../../ui/dialog.tsx";
 import { disabledBy, Empty, Words } from "../../ui/parts.tsx";
 import { turn, whyWaiting } from "../../words/blocks.ts";
-import { age, count, load } from "../../words/format.ts";
+import { age, count, load, shortId } from "../../words/format.ts";
 import { LeaseCell, tagsOf } from "./lease-cell.tsx";
 import { type Column, LeaseTable, More } from "./lease-table.tsx";
 
@@ -22,7 +23,7 @@ const COLUMNS: Column[] = [
 
 /** Returns true if the search text matches a lease's id or tags. */
 function isFound(lease: Lease, text: string): boolean {
-  const words = [lease.id, lease.lane ?? "", ...tagsOf(lease).flat()];
+  const words = [lease.id, shortId(lease.id), lease.lane ?? "", ...tagsOf(lease).flat()];
   return words.some((word) => word.toLowerCase().includes(text));
 }
 
@@ -34,7 +35,7 @@ export function QueueList({ model }: { model: ResourceModel }) {
   const queue = snapshot?.waiting.items ?? [];
   const head = snapshot?.stats.head;
   const hasLanes = queue.some((lease) => lease.lane !== queue[0]?.lane);
-  const found = text ? queue.filter((lease) => isFound(lease, text)) : queue;
+  const found = text ? queue.filter((lease) => isFound(lease, text.trim().toLowerCase())) : queue;
   const passed = snapshot ? Date.now() - snapshot.readAt : 0;
   // The card never shrinks, so that the charts below it stay in place while the queue fluctuates.
   const card = useRef<HTMLElement>(null);
@@ -58,7 +59,7 @@ export function QueueList({ model }: { model: ResourceModel }) {
               // A match may be far back in the queue.
               onFocus={() => model.list("waiting", LISTED_MOST)}
               onBlur={() => text || model.list("waiting", LISTED)}
-              onInput={(event) => setText(event.currentTarget.value.trim().toLowerCase())}
+              onInput={(event) => setText(event.currentTarget.value)}
             />
           </label>
         )}
@@ -117,13 +118,16 @@ export function QueueList({ model }: { model: ResourceModel }) {
           title="Cancel this waiting lease?"
           action="Cancel the lease"
           onClose={() => setEnding(null)}
-          run={() => model.end(ending)}
+          run={() => cancel(model, ending)}
         >
           <p>
             Lease <code class="break">{ending.id}</code>, load {load(ending.load)}, loses its place in the
             queue.
           </p>
-          <p class="muted">The client is notified and has to acquire again.</p>
+          <p class="muted">
+            The client is notified and has to acquire again. If the lease is granted first, it is left
+            unchanged.
+          </p>
         </Confirm>
       )}
     </section>
