@@ -3,7 +3,7 @@
 import { get, query } from "../api/client.ts";
 import type { Page, Resource } from "../api/types.ts";
 import { rangesToList } from "../words/budgets.ts";
-import { nameOf } from "../words/names.ts";
+import { searchedName } from "../words/names.ts";
 
 export const FOUND_MAX = 50;
 /** Each prefix costs a request. */
@@ -11,7 +11,7 @@ const PREFIXES_MAX = 32;
 
 /** Returns the starts of the names that a search text can mean: `acme` and `tenant:` give `tenant:acme`. */
 export function searchedStarts(prefixes: Set<string>, text: string): string[] {
-  const name = nameOf(text);
+  const name = searchedName(text);
   const starts = [...prefixes]
     .flatMap((start) => rangesToList([{ start, isPrefix: true }], name))
     .map(({ start }) => start)

@@ -37,3 +37,8 @@ export function textOf(name: string): string {
 export function nameOf(text: string): string {
   return MISLEADING.test(text) ? text : encode(text);
 }
+
+/** Returns the start of the names that a search text stands for. A `%` that begins no escape is text. */
+export function searchedName(text: string): string {
+  return isEncoded(nameOf(text)) ? nameOf(text) : text.split("%").map(nameOf).join("%25");
+}

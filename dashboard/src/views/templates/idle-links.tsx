@@ -2,13 +2,13 @@
 
 import { searchedStarts } from "../../live/search.ts";
 import { resourceHref } from "../../router.ts";
-import { isEncoded, nameOf, textOf } from "../../words/names.ts";
+import { isEncoded, searchedName, textOf } from "../../words/names.ts";
 
 const SHOWN = 5;
 
 export function IdleLinks({ prefixes, text }: { prefixes: Set<string>; text: string }) {
   const starts = searchedStarts(prefixes, text);
-  const isFullName = starts[0] === nameOf(text);
+  const isFullName = starts[0] === searchedName(text);
   const names = starts
     .slice(0, isFullName ? 1 : SHOWN)
     .filter((name) => isEncoded(name) && !prefixes.has(name));

@@ -8,7 +8,7 @@ import { resourceHref, templateHref } from "../../router.ts";
 import { Pager } from "../../ui/pager.tsx";
 import { Empty, Figure, Meter, Problem } from "../../ui/parts.tsx";
 import { compact, count } from "../../words/format.ts";
-import { isEncoded, nameOf, textOf } from "../../words/names.ts";
+import { isEncoded, searchedName, textOf } from "../../words/names.ts";
 import { startOf } from "../../words/role.ts";
 import { IdleLinks } from "./idle-links.tsx";
 
@@ -64,7 +64,7 @@ export function Instances({ template }: { template: Template }) {
   const [text, setText] = useState("");
   const [cursors, setCursors] = useState<string[]>([]);
   const own = startOf(template);
-  const typed = nameOf(text);
+  const typed = searchedName(text);
   const prefix = typed.startsWith(own) ? typed : own + typed;
   const cursor = cursors.at(-1);
   const { value: page, error } = usePolled((signal) => readPage(prefix, cursor, signal), [prefix, cursor]);

@@ -17,7 +17,7 @@ import { type BudgetRange, isShadow, rangesToList, remainderWords } from "../../
 import { count, duration } from "../../words/format.ts";
 import { costWords, limitWords, periodWords } from "../../words/limits.ts";
 import { unitsOf } from "../../words/money.ts";
-import { isEncoded, nameOf, textOf } from "../../words/names.ts";
+import { isEncoded, searchedName, textOf } from "../../words/names.ts";
 import type { UsageQuery } from "../../words/usage-query.ts";
 
 function Remainder({ name, resource, stats }: { name: string; resource: Resource; stats: ResourceStats }) {
@@ -118,7 +118,7 @@ function Search({ query }: { query: UsageQuery }) {
   useLayoutEffect(() => setText(textOf(query.budget)), [query.budget]);
   const submit = (event: Event) => {
     event.preventDefault();
-    showUsage({ ...query, budget: nameOf(text.trim()) });
+    showUsage({ ...query, budget: searchedName(text.trim()) });
   };
   return (
     <form class="head-actions" onSubmit={submit}>
