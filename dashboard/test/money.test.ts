@@ -4,7 +4,7 @@ import { exampleLoad } from "../src/views/resource/use-it.tsx";
 import { blocking, plain } from "../src/words/blocks.ts";
 import { decisionWords } from "../src/words/decisions.ts";
 import { parseMoney } from "../src/words/input.ts";
-import { money, roundedMoney, withCurrency } from "../src/words/money.ts";
+import { alignedMoney, money, withCurrency } from "../src/words/money.ts";
 
 const cap: Limit = {
   kind: "rate",
@@ -16,14 +16,19 @@ const cap: Limit = {
 };
 
 test.each([
-  [0, "0.00", "0.00"],
-  [1, "0.000001", "0.000001"],
-  [7_500, "0.0075", "0.0075"],
-  [2_504_999, "2.504999", "2.50"],
-  [999_995_000, "999.995", "1,000.00"],
-  [2 ** 53 - 1, "9,007,199,254.740991", "9,007,199,254.74"],
-])("%d millionths are %s, or about %s", (millionths, exact, rounded) => {
-  expect([money(millionths), roundedMoney(millionths)]).toEqual([exact, rounded]);
+  [0, "0.00"],
+  [1, "0.000001"],
+  [7_500, "0.0075"],
+  [2_504_999, "2.504999"],
+  [999_995_000, "999.995"],
+  [2 ** 53 - 1, "9,007,199,254.740991"],
+])("%d millionths are %s", (millionths, text) => {
+  expect(money(millionths)).toBe(text);
+});
+
+test("the amounts of a column have the same number of decimals", () => {
+  const column = [1_200_000_000n, 7_500n, null];
+  expect(column.map(alignedMoney(column))).toEqual(["1,200.0000", "0.0075", "–"]);
 });
 
 test("parses money exactly", () => {

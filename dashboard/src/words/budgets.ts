@@ -5,8 +5,7 @@
 // An entry may have several placeholders, each with a fallback: `member:{lane}:{metadata.user=batch}`.
 
 import type { Limit, LimitStats, Resource } from "../api/types.ts";
-import { count } from "./format.ts";
-import { isSpend, roundedMoney } from "./money.ts";
+import { unitsOf } from "./money.ts";
 import { textOf } from "./names.ts";
 
 /** One name, or all names with a prefix. */
@@ -118,6 +117,6 @@ export function rangesToList(ranges: NameRange[], text: string): NameRange[] {
 /** `12.50 left`, or `0.30 over` for a limit in debt. */
 export function remainderWords(name: string, limit: Limit, now: LimitStats): string {
   const debt = now.used - (now.capacity ?? now.quota);
-  const format = isSpend(name, limit) ? roundedMoney : count;
+  const format = unitsOf(name, limit);
   return debt > 0 ? `${format(debt)} over` : `${format(now.remaining)} left`;
 }

@@ -3,7 +3,7 @@
 import type { DailyUsage } from "../api/types.ts";
 import { type DayRange, daysOf } from "./days.ts";
 import { count } from "./format.ts";
-import { roundedMoney } from "./money.ts";
+import { money } from "./money.ts";
 import { textOf } from "./names.ts";
 import type { Grouping, Measure } from "./usage-query.ts";
 
@@ -44,34 +44,48 @@ export function sumOf(rows: DailyUsage[]): Sum {
   return sum;
 }
 
-export function estimateWords({ spend, estimatedSpend }: Sum): string {
-  if (spend === null) return roundedMoney(null);
-  return estimatedSpend === null ? "unknown" : roundedMoney(estimatedSpend);
+export function estimateWords(
+  { spend, estimatedSpend }: Sum,
+  format: (amount: bigint | null) => string = money,
+): string {
+  if (spend === null) return format(null);
+  return estimatedSpend === null ? "unknown" : format(estimatedSpend);
 }
 
-/** Returns the groups with the largest `measure` first, or days with the latest first. */
-export function groupRows(rows: DailyUsage[], by: Grouping, measure: Measure): Group[] {
+/** Sums the rows that have the same key, in the order of the keys. */
+export function sumBy(rows: DailyUsage[], keyOf: (row: DailyUsage) => string): Group[] {
   const members = new Map<string, Group["rows"]>();
   for (const row of rows) {
-    const key = by === "both" ? `${row.lane} ${row.resource}` : row[by];
+    const key = keyOf(row);
     const known = members.get(key);
     if (known) known.push(row);
     else members.set(key, [row]);
   }
   const groups = Array.from(members, ([key, own]) => ({ key, rows: own, ...sumOf(own) }));
-  const byKey = (a: Group, b: Group) => (a.key < b.key ? -1 : 1);
-  if (by === "day") return groups.sort(byKey).reverse();
-  return groups.sort((a, b) => Number((b[measure] ?? -1n) - (a[measure] ?? -1n)) || byKey(a, b));
+  return groups.sort((a, b) => (a.key < b.key ? -1 : 1));
+}
+
+/** Returns the groups with the largest `measure` first, or days with the latest first. */
+export function groupRows(rows: DailyUsage[], by: Grouping, measure: Measure): Group[] {
+  const groups = sumBy(rows, (row) => (by === "both" ? `${row.lane} ${row.resource}` : row[by]));
+  if (by === "day") return groups.reverse();
+  return groups.sort((a, b) => Number((b[measure] ?? -1n) - (a[measure] ?? -1n)));
+}
+
+/** Sums the units of each dimension, used or billed. */
+export function unitSums(rows: DailyUsage[], field: "dimensions" | "billed"): Map<string, bigint> {
+  const sums = new Map<string, bigint>();
+  for (const row of rows) {
+    for (const [name, units] of Object.entries(row[field] ?? {})) {
+      sums.set(name, (sums.get(name) ?? 0n) + BigInt(units));
+    }
+  }
+  return sums;
 }
 
 /** `input 9,000, output 300`: the largest dimensions of the rows. */
 export function dimensionWords(rows: DailyUsage[]): string {
-  const sums = new Map<string, bigint>();
-  for (const row of rows) {
-    for (const [name, units] of Object.entries(row.dimensions)) {
-      sums.set(name, (sums.get(name) ?? 0n) + BigInt(units));
-    }
-  }
+  const sums = unitSums(rows, "dimensions");
   const largest = [...sums].sort(([, a], [, b]) => Number(b - a)).slice(0, DIMENSIONS_SHOWN);
   const parts = largest.map(([name, units]) => `${name} ${count(units)}`);
   if (sums.size > largest.length) parts.push(`${count(sums.size - largest.length)} more`);
@@ -79,8 +93,8 @@ export function dimensionWords(rows: DailyUsage[]): string {
 }
 
 /** `cache_read, searches`: the dimensions that the rows have billed without their own price. */
-export function unpricedWords(rows: DailyUsage[]): string {
-  return [...new Set(rows.flatMap((row) => row.unpriced ?? []))].sort().join(", ");
+export function unpricedWords(rows: DailyUsage[], separator = ", "): string {
+  return [...new Set(rows.flatMap((row) => row.unpriced ?? []))].sort().join(separator);
 }
 
 export interface Layer {

@@ -4,7 +4,6 @@ import type { Limit } from "../api/types.ts";
 import { count, NONE } from "./format.ts";
 
 export const MILLION = 1_000_000n;
-const CENT = 10_000n;
 
 /** Formats millionths exactly, with two to six decimals: `1,200.00`, `0.0075`. */
 export function money(millionths: number | bigint | null | undefined): string {
@@ -19,11 +18,11 @@ export function plainMoney(millionths: number): string {
   return money(millionths).replaceAll(",", "");
 }
 
-/** Formats millionths with two decimals. An amount below 0.01 stays exact, so that it does not look free. */
-export function roundedMoney(millionths: number | bigint | null): string {
-  if (millionths === null || millionths < CENT) return money(millionths);
-  const cents = (BigInt(millionths) + CENT / 2n) / CENT;
-  return money(cents * CENT);
+/** Returns a formatter that gives all amounts of a column the same number of decimals, so that they line up. */
+export function alignedMoney(column: (bigint | null)[]): (millionths: bigint | null) => string {
+  const decimalsOf = (amount: bigint | null) => money(amount).split(".")[1]?.length ?? 0;
+  const decimals = Math.max(0, ...column.map(decimalsOf));
+  return (amount) => (amount === null ? NONE : money(amount) + "0".repeat(decimals - decimalsOf(amount)));
 }
 
 /** Returns true if a limit is shown as money. The name matters because `spend` can be an ordinary dimension. */

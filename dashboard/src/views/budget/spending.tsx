@@ -7,12 +7,12 @@ import { useLoaded } from "../../live/loaded.ts";
 import type { LoadedRole } from "../../live/role.ts";
 import { type Charges, readCharges } from "../../live/spending.ts";
 import { resourceHref, usageHref } from "../../router.ts";
-import { Pager } from "../../ui/pager.tsx";
+import { OffsetPager } from "../../ui/pager.tsx";
 import { Meter, Problem } from "../../ui/parts.tsx";
 import { chartDays, sumOf } from "../../words/daily.ts";
 import { type DayRange, dayOf, shortDay } from "../../words/days.ts";
 import { count, moment } from "../../words/format.ts";
-import { roundedMoney } from "../../words/money.ts";
+import { alignedMoney, money } from "../../words/money.ts";
 import { textOf } from "../../words/names.ts";
 import {
   type Charge,
@@ -35,10 +35,11 @@ interface SharesProps {
 }
 
 function Shares({ charges, by, measure }: SharesProps) {
-  const [starts, setStarts] = useState<number[]>([]);
-  const start = starts.at(-1) ?? 0;
+  const [start, setStart] = useState(0);
   const shares = useMemo(() => sharesOf(charges, by, measure), [charges, measure]);
   const total = useMemo(() => Number(sumOf(charges)[measure]), [charges, measure]);
+  const shown = shares.slice(start, start + PAGE);
+  const format = measure === "spend" ? alignedMoney(shown.map(([, sum]) => sum)) : count;
   const title = by === "placement" ? "By region" : "By resource";
   return (
     <div>
@@ -51,12 +52,12 @@ function Shares({ charges, by, measure }: SharesProps) {
           </tr>
         </thead>
         <tbody>
-          {shares.slice(start, start + PAGE).map(([name, sum]) => (
+          {shown.map(([name, sum]) => (
             <tr key={name}>
               <td class="main break">
                 {by === "resource" ? <a href={resourceHref(name)}>{textOf(name)}</a> : name}
               </td>
-              <td class="right num">{measure === "spend" ? roundedMoney(sum) : count(sum)}</td>
+              <td class="right num">{format(sum)}</td>
               <td class="bar">
                 <Meter ratio={total ? Number(sum) / total : null} neutral />
               </td>
@@ -64,11 +65,7 @@ function Shares({ charges, by, measure }: SharesProps) {
           ))}
         </tbody>
       </table>
-      <Pager
-        cursors={starts}
-        next={start + PAGE < shares.length ? start + PAGE : null}
-        onChange={setStarts}
-      />
+      <OffsetPager start={start} size={PAGE} total={shares.length} onChange={setStart} />
     </div>
   );
 }
@@ -103,13 +100,14 @@ function Figures({ charges, limit, range }: { charges: Charges; limit: Limit; ra
 function Difference({ charges, limit, used }: { charges: Charges; limit: Limit; used: number | undefined }) {
   const measure = measureOf(limit);
   if (!measure || used === undefined) return null;
-  const format = measure === "spend" ? roundedMoney : count;
+  const format = measure === "spend" ? money : count;
   const sum = format(sumOf(charges.totals)[measure] ?? 0n);
   if (sum === format(used)) return null;
   return (
     <p class="why">
       These rows add up to {sum}, while the budget now counts {format(used)}. The rows cover whole UTC days of
-      the resources that name the budget today, without held leases or manual corrections.
+      the resources that name the budget today, without held leases, manual corrections or the charges since{" "}
+      {moment(charges.readAt)}.
     </p>
   );
 }

@@ -11,7 +11,7 @@ import { budgetRanges, isShadow, remainderWords } from "../../words/budgets.ts";
 import { overdueWords } from "../../words/copies.ts";
 import { age, count, hasEntries, moment, NONE } from "../../words/format.ts";
 import { periodWords } from "../../words/limits.ts";
-import { isSpend, roundedMoney, unitsOf } from "../../words/money.ts";
+import { unitsOf } from "../../words/money.ts";
 import type { Role } from "../../words/role.ts";
 import { fullestLimit } from "../../words/spending.ts";
 
@@ -89,7 +89,7 @@ export function Standing({ resource, role, snapshot }: Props) {
       <dl class="figures">
         <div>
           <dt>{resource.regional_copies ? "Used worldwide" : "Used"}</dt>
-          <dd data-figure="used">{(isSpend(name, limit) ? roundedMoney : count)(now.used)}</dd>
+          <dd data-figure="used">{units(now.used)}</dd>
         </div>
         {resetsIn !== undefined && (
           <div>

@@ -5,7 +5,7 @@ import type { Timeline } from "../../live/timeline.ts";
 import type { ChartProps, Line } from "../../ui/chart.tsx";
 import type { ColorName } from "../../ui/palette.ts";
 import { compact, duration, percent, rate } from "../../words/format.ts";
-import { isSpend, roundedMoney } from "../../words/money.ts";
+import { isSpend, money } from "../../words/money.ts";
 import { mainLimit } from "../../words/spending.ts";
 
 type Figure = Omit<ChartProps, "times" | "gaps" | "onZoom">;
@@ -78,7 +78,7 @@ export function budgetFigures(timeline: Timeline, budget: Resource): Figure[] {
   const [name, limit] = mainLimit(budget);
   const used = [filled(name, "accent", timeline.points(series.quota_used?.[name] ?? [], "most"))];
   const format: Figure["format"] = isSpend(name, limit)
-    ? (n) => roundedMoney(n == null ? null : Math.round(n))
+    ? (n) => money(n == null ? null : Math.round(n))
     : compact;
   const rejected = timeline.points(series.rejected_as_budget ?? [], "sum");
   return [

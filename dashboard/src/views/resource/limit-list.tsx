@@ -6,7 +6,7 @@ import { pieces } from "../../words/blocks.ts";
 import { duration, moment } from "../../words/format.ts";
 import { fastWords } from "../../words/grants.ts";
 import { costWords, isOpen, limitWords, queueWords } from "../../words/limits.ts";
-import { isSpend, roundedMoney, unitsOf } from "../../words/money.ts";
+import { unitsOf } from "../../words/money.ts";
 import { debitWords, isUnknown, paceWords } from "../../words/pace.ts";
 import { burstWords, quotaUse } from "../../words/usage.ts";
 
@@ -32,12 +32,11 @@ function Usage({
       </div>
     );
   }
-  const rounded = isSpend(name, limit) ? roundedMoney : units;
   const reserved = now?.reserved ?? 0;
   return (
     <div class="limit-use">
       <span>
-        <b class="num">{rounded(used ?? null)}</b> of {units(most)} {limit.kind === "rate" ? "used" : "held"}
+        <b class="num">{units(used)}</b> of {units(most)} {limit.kind === "rate" ? "used" : "held"}
         {reserved > 0 && (
           <>
             , <b class="num">{units(reserved)}</b> reserved

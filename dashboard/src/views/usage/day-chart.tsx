@@ -8,7 +8,7 @@ import { paletteVersion } from "../../ui/theme.ts";
 import type { Layer } from "../../words/daily.ts";
 import { shortDay } from "../../words/days.ts";
 import { count } from "../../words/format.ts";
-import { MILLION, roundedMoney } from "../../words/money.ts";
+import { MILLION, money } from "../../words/money.ts";
 
 interface Props {
   title: string;
@@ -91,7 +91,7 @@ export function DayChart(props: Props) {
   const { title, days, layers, isMoney, cap } = props;
   const box = useRef<HTMLDivElement>(null);
   const [cursor, setCursor] = useState<number | null>(null);
-  const format = isMoney ? roundedMoney : count;
+  const format = isMoney ? money : count;
 
   useLayoutEffect(() => {
     const parent = box.current;

@@ -1,7 +1,7 @@
 // Reads the rows of usage, and shows their totals, chart and table.
 
 import { useMemo, useState } from "preact/hooks";
-import { type Listing, readPages } from "../../api/pages.ts";
+import { readPages } from "../../api/pages.ts";
 import type { DailyUsage } from "../../api/types.ts";
 import type { Definitions } from "../../live/budgets.ts";
 import { useLoaded } from "../../live/loaded.ts";
@@ -9,11 +9,13 @@ import { showUsage } from "../../router.ts";
 import { Problem, Segments } from "../../ui/parts.tsx";
 import { chartDays, chartLayers, estimateWords, type Sum, sumOf } from "../../words/daily.ts";
 import { count, plural } from "../../words/format.ts";
-import { money, roundedMoney } from "../../words/money.ts";
+import { money } from "../../words/money.ts";
 import { textOf } from "../../words/names.ts";
 import { withoutUsage } from "../../words/role.ts";
 import type { Measure, UsageFilter, UsageQuery } from "../../words/usage-query.ts";
 import { DayChart } from "./day-chart.tsx";
+import { ExportButton } from "./export.tsx";
+import { gapsOf, type Usage } from "./gaps.ts";
 import { NoUsage } from "./no-usage.tsx";
 import { UsageTable } from "./table.tsx";
 
@@ -26,10 +28,8 @@ interface Props {
   filter: UsageFilter;
 }
 
-interface Usage {
-  /** Whole months, and the days that they do not include. */
-  totals: Listing<DailyUsage>;
-  daily: Listing<DailyUsage>;
+function totalWords(total: Sum, measure: Measure): string {
+  return (measure === "spend" ? money : count)(total[measure] ?? 0n);
 }
 
 function Totals({ total, measures, partial }: { total: Sum; measures: Measure[]; partial: boolean }) {
@@ -38,9 +38,9 @@ function Totals({ total, measures, partial }: { total: Sum; measures: Measure[];
       {measures.map((measure) => (
         <div key={measure}>
           <dt>{LABELS[measure]}</dt>
-          <dd data-total={measure} title={measure === "spend" ? money(total.spend) : undefined}>
+          <dd data-total={measure}>
             {partial && "at least "}
-            {measure === "spend" ? roundedMoney(total.spend) : count(total[measure])}
+            {totalWords(total, measure)}
           </dd>
         </div>
       ))}
@@ -54,7 +54,13 @@ function Totals({ total, measures, partial }: { total: Sum; measures: Measure[];
   );
 }
 
-function Figures({ query, filter, totals, daily }: Props & Usage) {
+function Figures({
+  query,
+  filter,
+  usage,
+  scope,
+}: Props & { usage: Usage; scope: string[] | null | undefined }) {
+  const { totals, daily } = usage;
   const rows = totals.items;
   const total = useMemo(() => sumOf(rows), [rows]);
   const measures: [Measure, ...Measure[]] =
@@ -67,6 +73,11 @@ function Figures({ query, filter, totals, daily }: Props & Usage) {
   const dailyGaps = daily.warnings.filter((warning) => !totals.warnings.includes(warning));
   if (daily.truncated && !totals.truncated)
     dailyGaps.push(`only the first ${plural(daily.items.length, "row")} are shown`);
+  const dailyTotal = useMemo(() => sumOf(daily.items), [daily]);
+  if (dailyGaps.length === 0 && dailyTotal[measure] !== total[measure]) {
+    const causes = "the days and the total are read one after the other, and days can be deleted";
+    dailyGaps.push(`the sum is ${totalWords(dailyTotal, measure)}: ${causes}`);
+  }
 
   return (
     <>
@@ -80,11 +91,7 @@ function Figures({ query, filter, totals, daily }: Props & Usage) {
             choices={measures.map((value) => ({ value, label: LABELS[value] }))}
             onChange={(show) => showUsage({ ...query, show })}
           />
-          <Totals
-            total={total}
-            measures={measures}
-            partial={totals.truncated || totals.unreachable.length > 0 || totals.warnings.length > 0}
-          />
+          <Totals total={total} measures={measures} partial={gapsOf(totals).length > 0} />
         </div>
         <DayChart
           title={`${LABELS[measure]} by day. Group the table by day for its values.`}
@@ -100,18 +107,14 @@ function Figures({ query, filter, totals, daily }: Props & Usage) {
       </section>
       <UsageTable
         rows={query.by === "day" ? daily.items : rows}
-        total={total}
+        total={query.by === "day" ? dailyTotal : total}
         measure={measure}
         query={query}
-      />
+      >
+        <ExportButton usage={usage} filter={filter} grouping={query.by} scope={scope} />
+      </UsageTable>
     </>
   );
-}
-
-function truncationWords(rows: DailyUsage[]): string {
-  const last = rows.at(-1);
-  const end = last ? `, up to lane ${textOf(last.lane)} of ${textOf(last.resource)}` : "";
-  return `These figures are incomplete: they cover the first ${plural(rows.length, "row")}${end}. Narrow the filters, or run "ratequeue usage" for all rows.`;
 }
 
 export function Report({
@@ -141,15 +144,11 @@ export function Report({
       {loading && (!listing || progress > 0) && (
         <p class="note">Loading… {progress > 0 && plural(progress, "row")}</p>
       )}
-      {unreachable.length > 0 && (
-        <Problem text={`The usage of ${unreachable.join(", ")} may be missing: the region is unreachable.`} />
-      )}
-      {listing?.warnings.map((warning) => (
-        <Problem key={warning} text={`The ${warning}.`} />
-      ))}
-      {listing?.truncated && <Problem text={truncationWords(listing.items)} />}
+      {listing && gapsOf({ ...listing, unreachable }).map((gap) => <Problem key={gap} text={gap} />)}
       {listing?.items.length === 0 && <NoUsage filter={filter} definitions={definitions} />}
-      {usage && usage.totals.items.length > 0 && <Figures query={query} filter={filter} {...usage} />}
+      {usage && usage.totals.items.length > 0 && (
+        <Figures query={query} filter={filter} usage={usage} scope={definitions?.scope} />
+      )}
       {usage && usage.totals.items.length > 0 && unrecorded[0] && (
         <p class="note break">
           These figures omit {textOf(unrecorded[0].name)}

@@ -1,9 +1,10 @@
 // The usage by lane, resource or day, a page at a time.
 
+import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useMemo, useState } from "preact/hooks";
 import type { DailyUsage } from "../../api/types.ts";
 import { resourceHref, showUsage, usageHref } from "../../router.ts";
-import { Pager } from "../../ui/pager.tsx";
+import { OffsetPager } from "../../ui/pager.tsx";
 import { type Choice, Figure, Meter, Segments } from "../../ui/parts.tsx";
 import {
   dimensionWords,
@@ -15,7 +16,7 @@ import {
   unpricedWords,
 } from "../../words/daily.ts";
 import { count } from "../../words/format.ts";
-import { money, roundedMoney } from "../../words/money.ts";
+import { alignedMoney } from "../../words/money.ts";
 import { textOf } from "../../words/names.ts";
 import type { Grouping, Measure, UsageQuery } from "../../words/usage-query.ts";
 
@@ -49,7 +50,13 @@ function Name({ column, name, query }: { column: Column; name: string; query: Us
   return <a href={href}>{textOf(name)}</a>;
 }
 
-function Row({ group, columns, total, measure, query }: Props & { group: Group; columns: Column[] }) {
+interface RowProps extends Props {
+  group: Group;
+  columns: Column[];
+  money: ReturnType<typeof alignedMoney>;
+}
+
+function Row({ group, columns, money, total, measure, query }: RowProps) {
   const [part, whole] = [group[measure], total[measure]];
   const unpriced = unpricedWords(group.rows);
   return (
@@ -67,15 +74,11 @@ function Row({ group, columns, total, measure, query }: Props & { group: Group; 
       <Figure label="Leases" text={count(group.leases)} />
       {total.estimated > 0 && <Figure label="Estimated" text={count(group.estimated)} />}
       {total.spend !== null && (
-        <td
-          class="right num"
-          data-label="Spend"
-          title={group.spend === null ? "No prices" : money(group.spend)}
-        >
-          {roundedMoney(group.spend)}
+        <td class="right num" data-label="Spend" title={group.spend === null ? "No prices" : undefined}>
+          {money(group.spend)}
         </td>
       )}
-      {total.estimatedSpend !== 0n && <Figure label="Estimated spend" text={estimateWords(group)} />}
+      {total.estimatedSpend !== 0n && <Figure label="Estimated spend" text={estimateWords(group, money)} />}
       <td class="bar">
         <Meter ratio={part !== null && whole ? Number(part) / Number(whole) : null} neutral />
       </td>
@@ -83,15 +86,19 @@ function Row({ group, columns, total, measure, query }: Props & { group: Group; 
   );
 }
 
-export function UsageTable({ rows, ...props }: Props & { rows: DailyUsage[] }) {
+export function UsageTable({
+  rows,
+  children,
+  ...props
+}: Props & { rows: DailyUsage[]; children: ComponentChildren }) {
   const { total, measure, query } = props;
   const by = query.by || "both";
   const columns: Column[] = by === "both" ? ["lane", "resource"] : [by];
   const groups = useMemo(() => groupRows(rows, by, measure), [rows, by, measure]);
-  const [starts, setStarts] = useState<number[]>([]);
-  useLayoutEffect(() => setStarts([]), [groups]);
-  const start = starts.at(-1) ?? 0;
-  const end = Math.min(start + PAGE, groups.length);
+  const [start, setStart] = useState(0);
+  useLayoutEffect(() => setStart(0), [groups]);
+  const shown = groups.slice(start, start + PAGE);
+  const money = alignedMoney(shown.flatMap((group) => [group.spend, group.estimatedSpend]));
 
   return (
     <section class="card list wide-list breakdown" aria-label="Breakdown">
@@ -105,12 +112,8 @@ export function UsageTable({ rows, ...props }: Props & { rows: DailyUsage[] }) {
           onChange={(by) => showUsage({ ...query, by })}
         />
         <span class="grow" />
-        {groups.length > PAGE && (
-          <span class="muted num">
-            {count(start + 1)} to {count(end)} of {count(groups.length)}
-          </span>
-        )}
-        <Pager cursors={starts} next={end < groups.length ? end : null} onChange={setStarts} />
+        <OffsetPager start={start} size={PAGE} total={groups.length} onChange={setStart} />
+        {children}
       </div>
       <table class="stack figures-table">
         <thead>
@@ -128,8 +131,8 @@ export function UsageTable({ rows, ...props }: Props & { rows: DailyUsage[] }) {
           </tr>
         </thead>
         <tbody>
-          {groups.slice(start, end).map((group) => (
-            <Row key={group.key} group={group} columns={columns} {...props} />
+          {shown.map((group) => (
+            <Row key={group.key} group={group} columns={columns} money={money} {...props} />
           ))}
         </tbody>
       </table>
