@@ -148,6 +148,15 @@ export class Worker {
     }
   }
 
+  async pause(name: string, body: { reason?: string } = {}): Promise<void> {
+    await read(await this.#send(this.#resource(name, "/pause"), "POST", body));
+  }
+
+  async revokeKey(id: string): Promise<void> {
+    const response = await this.#send(`${this.url}/v1/keys/${id}`, "DELETE", undefined);
+    if (!response.ok) throw new Error(await response.text());
+  }
+
   async createKey(action: string, pattern: string): Promise<string> {
     const body = { name: action, scopes: [{ action, resources: [pattern] }] };
     return (await read<{ key: string }>(await this.#send(`${this.url}/v1/keys`, "POST", body))).key;

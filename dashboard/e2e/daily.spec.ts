@@ -188,7 +188,7 @@ test("a key with a narrow scope sees its part, and is told so", async ({ page })
     await expect(page.getByText("No usage found")).toBeVisible();
 
     await signIn("acquire", "*");
-    await expect(page.getByRole("alert")).toHaveText([/read/, /read/]);
+    await expect(page.getByText("This API key may not read anything")).toBeVisible();
     await expect(page.getByText("No usage found")).toHaveCount(0);
   } finally {
     await cluster.end();

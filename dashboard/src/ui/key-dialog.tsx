@@ -60,6 +60,7 @@ function SignedOut({ refusal }: { refusal: Refusal }) {
   const [isAsking, setAsking] = useState(true);
   return (
     <>
+      <h1 class="sr">Signed out</h1>
       <Empty title="This server requires an API key">
         <p>
           <button type="button" class="button primary" onClick={() => setAsking(true)}>
@@ -77,15 +78,18 @@ export function KeyGate({ needsRead, children }: { needsRead: boolean; children:
   if (refusal) return <SignedOut refusal={refusal} />;
   if (!needsRead || !key || patternsOf(key, "read").length > 0) return <>{children}</>;
   return (
-    <Empty title="This API key may not read anything">
-      <p class="break">
-        The dashboard needs the scope <code>read</code>, which the key "{key.name}" does not have.
-      </p>
-      <p>
-        <button type="button" class="button primary" onClick={signOut}>
-          Use another key
-        </button>
-      </p>
-    </Empty>
+    <>
+      <h1 class="sr">No access</h1>
+      <Empty title="This API key may not read anything">
+        <p class="break">
+          The dashboard needs the scope <code>read</code>, which the key "{key.name}" does not have.
+        </p>
+        <p>
+          <button type="button" class="button primary" onClick={signOut}>
+            Use another key
+          </button>
+        </p>
+      </Empty>
+    </>
   );
 }
