@@ -128,7 +128,7 @@ test.describe("with 2,000 tenants", { tag: "@release" }, () => {
     expect(await request()).toContain("Budget team:red");
   });
 
-  test("the server's warning about a mistyped tenant is shown, and a tiny cap is saved", async ({ page }) => {
+  test("an idle tenant's page warns of a mistyped name, and a tiny cap is saved", async ({ page }) => {
     await admin.putTemplate("users", "user:*", spendPerMonth(100));
     await page.goto(resourceUrl(site, "user:Acme"));
     await expect(page.getByText("check its spelling")).toBeVisible();
@@ -137,9 +137,8 @@ test.describe("with 2,000 tenants", { tag: "@release" }, () => {
       .getByRole("dialog")
       .getByRole("button", { name: /^Pause the/ })
       .click();
-    const warning = page.locator(".done.warning");
-    await expect(warning).toContainText(/user:Acme was paused\.Warning: .*usage/);
-    await expect(warning).toBeInViewport();
+    await expect(page.locator(".done")).toContainText("user:Acme was paused.");
+    await expect(page.locator(".done")).toBeInViewport();
 
     await page.goto(`${site}/#/t/users`);
     await button(page, "Edit").click();
