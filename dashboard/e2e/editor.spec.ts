@@ -222,7 +222,7 @@ test("returning to a template with another period asks first, also beside an unp
   await spend(worker, model, "acme");
   await page.goto(resourceUrl(home, "tenant:acme"));
   await button(page, "Return to the template").click();
-  await expect(preview(page)).toContainText(/none → 10.00 a month.*spend_per_day=3.50/);
+  await expect(preview(page)).toContainText(/spend_per_day=3.50.*none → 10.00 a month/);
   await askedAbout(page, "Remove the override", "spend_per_day=3.50", "Back");
   expect(await used(worker, "tenant:acme")).toEqual({ spend_per_day: 3_500_000 });
   await askedAbout(page, "Remove the override", "spend_per_day=3.50", "Discard the usage");
@@ -241,7 +241,7 @@ for (const hash of ["r/tenant:acme", "t/tenants"]) {
     await button(page, "Edit").click();
     await page.getByLabel("Period").selectOption("day");
     await page.getByLabel("Quota").fill("4");
-    await expect(preview(page)).toContainText(/spend_per_day: none → 4.00 a day.*spend_per_month=7.00/);
+    await expect(preview(page)).toContainText(/spend_per_month=7.00.*spend_per_day: none → 4.00 a day/);
     await askedAbout(page, "Apply", "spend_per_month=7.00", "Back");
     expect(await used(worker, "tenant:acme")).toEqual({ spend_per_month: 7_000_000 });
     await askedAbout(page, "Apply", "spend_per_month=7.00", "Discard the usage");
@@ -337,4 +337,29 @@ test("a new template's name follows its starting point, and an invalid cap has n
   await button(page, "Create").click();
   await expect(page.locator("h1")).toHaveText("tenant_2");
   await expect(page.locator(".head-actions > button")).toHaveText(["Delete", "Edit"]);
+});
+
+test("a removal names its usage for a paused member of a plan, and for a lane", async ({
+  page,
+  worker,
+  home,
+}) => {
+  await spend(worker, `${await seedModels(worker)}a`, "acme");
+  await worker.putTemplate("pro", undefined, spendPerMonth(50));
+  await page.request.patch(`${worker.url}/v1/resources/tenant:acme`, { data: { plan: "pro" } });
+  await page.request.post(`${worker.url}/v1/resources/tenant:acme/pause`, { data: {} });
+  await page.goto(resourceUrl(home, "tenant:acme"));
+  await expect(page.locator(".facts")).toContainText("plan pro");
+  await button(page, "Edit").click();
+  await page.getByLabel("Period").selectOption("day");
+  await expect(preview(page)).toContainText("discard the usage (spend_per_month=3.50) of tenant:acme");
+  await button(page, "Cancel").click();
+
+  const limits = { monthly: { kind: "rate", quota: 9, period: "month", cost: "one" } };
+  await worker.put("exports", limits, { lanes: { web: { max: { monthly: 5 } } } });
+  await worker.acquire("exports", { lane: "web" });
+  await page.goto(resourceUrl(home, "exports"));
+  await button(page, "Remove the lane web").click();
+  await askedAbout(page, "Apply", "lanes.web.max.monthly=1", "Discard the usage");
+  await expect(page.locator(".done")).toContainText("took effect");
 });

@@ -84,7 +84,7 @@ test("a template's prefix takes a ceiling in money, and no reserve", async ({ pa
   await button(page, "Change the lane pro|*").click();
   await apply(page, { Weight: "2" });
   expect((await worker.get<Resource>("/v1/templates/teams")).lanes).toEqual({
-    web: { weight: 2 },
+    web: { weight: 2, max: {} },
     "pro%7C*": { weight: 2, max: { spend_per_month: 1_200_500_000 } },
   });
 });

@@ -201,7 +201,7 @@ test("a rate with a price per request charges its budget for an ordinary acquire
   await page.goto(`${home}/#/new`);
   await page.getByText("Such as 20 a minute").click();
   await page.getByLabel("Name", { exact: true }).fill("maps");
-  await page.getByLabel("Request price").fill("5000");
+  await page.getByLabel("Price per million requests").fill("5000");
   await page.getByLabel("Budgets to charge").fill("maps-budget");
   await button(page, "Create").click();
   await expect(page.locator(".done")).toContainText("maps was created");

@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import { ApiError, call, failureWords, query } from "../api/client.ts";
 import type { Resource } from "../api/types.ts";
 import { covers, entryRange, entryText } from "../words/budgets.ts";
-import type { Patch } from "../words/form.ts";
+import { hasNull, type Patch } from "../words/form.ts";
 import { withCurrency } from "../words/money.ts";
 import { hasPrefix, startOf } from "../words/role.ts";
 import { readDefinitions } from "./budgets.ts";
@@ -85,8 +85,8 @@ export async function review(change: Change, signal = new AbortController().sign
   const { path, base } = change;
   try {
     let { result, loss } = await dryRun(path, requestOf(change), signal);
-    // A patch removes a limit without reporting its usage. A put of the same result does report it.
-    if (Object.values(change.body.limits ?? {}).includes(null))
+    // A patch removes a limit or a ceiling without reporting its usage. A put of the same result reports it.
+    if ([change.body.limits, change.body.lanes].some(hasNull))
       ({ loss } = await dryRun(path, { method: "PUT", body: withCurrency(result) }, signal));
     const missing = await missingBudget(result, base, signal);
     if (!missing) return { result, loss };

@@ -88,7 +88,7 @@ export const PRICES = new Map([
   ["input", "Input price"],
   ["output", "Output price"],
   ["cache_read", "Cached input price"],
-  ["one", "Request price"],
+  ["one", "Price per million requests"],
 ]);
 
 /** Returns the entries whose path lies under `parent`, by the rest of the path. */
@@ -175,6 +175,11 @@ export function readForm(start: Settings, edits: Edits): Form {
 
 function isObject(value: unknown): value is Patch {
   return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+/** Returns true if any part of a merge patch is `null`. */
+export function hasNull(patch: unknown): boolean {
+  return patch === null || (isObject(patch) && Object.values(patch).some(hasNull));
 }
 
 /** Applies a JSON merge patch. */

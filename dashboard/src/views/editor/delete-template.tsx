@@ -20,11 +20,11 @@ interface Props {
 function effectWords(template: Template): string {
   const { instances, follows } = template;
   if (!hasPrefix(template))
-    return `It has ${plural(instances, "member")}. A member keeps its current settings.`;
-  const rest = follows
-    ? `The template ${textOf(follows)} takes over its names, with their leases and usage.`
-    : "Its instances are deleted too, and later requests for their names fail.";
-  return `It has ${plural(instances, "instance")}. ${rest} Overrides keep their current settings.`;
+    return `This plan has ${plural(instances, "member")}. Members keep their settings.`;
+  const names = follows
+    ? `The template ${textOf(follows)} takes over the names that match ${textOf(template.match)}`
+    : `Requests then fail for the names that match ${textOf(template.match)}`;
+  return `${names}. It has ${plural(instances, "instance")} now. Overrides remain, and keep their settings.`;
 }
 
 function DeleteDialog({ template, role, onClose }: Props & { onClose: () => void }) {

@@ -91,7 +91,7 @@ export function PatchDialog(props: Props) {
         {note && <p class="muted">{note}</p>}
         {children}
         <div class="edit-foot">
-          <div class="verdict">
+          <div class="verdict" tabIndex={0} role="region" aria-label="Effect">
             {others.length > 0 && (
               <div class="others">
                 <h3>Changed in the meantime</h3>

@@ -33,9 +33,9 @@ export function Preview({ review, base, stats, idle, level: Heading = "h3" }: Pr
   return (
     <div class="preview" aria-live="polite">
       <Heading>Preview</Heading>
+      {loss && <p class="warn-text break">{loss}</p>}
       {!lines && <p class="muted">{idle || (error ? "This cannot be saved." : "Checking…")}</p>}
       {lines && (lines.length > 0 ? <Lines of={lines} /> : <p class="muted">No value changes.</p>)}
-      {loss && <p class="warn-text break">{loss}</p>}
       {result?.warnings?.map((warning) => (
         <p key={warning} class="break">
           <strong>Warning:</strong> <Words of={pieces(warning)} />
