@@ -93,6 +93,11 @@ export class Worker {
     return read(await fetch(this.url + path));
   }
 
+  async delete(name: string): Promise<void> {
+    const response = await this.#send(this.#resource(name), "DELETE", undefined);
+    if (!response.ok) throw new Error(await response.text());
+  }
+
   /** Joins the queues of a pool without waiting for the grant. */
   async acquireAny(names: string[]): Promise<Held> {
     return read(

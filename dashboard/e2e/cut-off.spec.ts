@@ -1,7 +1,8 @@
 // Finding a tenant that is rejected or starved, starting from the overview.
 
-import { slots } from "./client.ts";
+import { slots, Worker } from "./client.ts";
 import { expect, row, test } from "./fixtures.ts";
+import { devNode, type Node } from "./node.ts";
 import { LOAD, seedModels, spend } from "./tenants.ts";
 
 test("the overview leads to a budget that rejects requests", async ({ page, worker, home }) => {
@@ -35,20 +36,32 @@ test("the overview leads to a budget that rejects requests", async ({ page, work
   }).toPass({ timeout: 20_000 });
 });
 
-test("search finds an idle tenant by its id or its full name", async ({ page, worker, home }) => {
-  await spend(worker, `${await seedModels(worker)}a`, "Acme%20Corp", "globex");
-  await page.goto(home);
-  const names = page.locator("[data-resource] bdi");
-  for (const [typed, shown] of Object.entries({
-    "Acme C": "tenant:Acme Corp",
-    "tenant:gl": "tenant:globex",
-  })) {
-    await page.getByRole("searchbox").fill(typed);
-    await expect(names).toHaveText([shown]);
-    await expect(page.locator("[data-resource] .meter")).toContainText("35%");
+test("search finds an idle tenant by its id or its full name", async ({ page }) => {
+  const cluster = await devNode();
+  try {
+    const [node] = cluster.nodes as [Node];
+    const worker = new Worker(node.url);
+    await spend(worker, `${await seedModels(worker)}a`, "Acme%20Corp", "globex");
+    // After a restart, the node knows of no recent use.
+    await node.kill("SIGTERM");
+    node.start();
+    await node.ready();
+    await page.goto(cluster.page(node));
+    await expect(page.locator('[data-figure="gap"]')).toContainText("The counts of local are");
+    const names = page.locator("[data-resource] bdi");
+    for (const [typed, shown] of Object.entries({
+      "Acme C": "tenant:Acme Corp",
+      "tenant:gl": "tenant:globex",
+    })) {
+      await page.getByRole("searchbox").fill(typed);
+      await expect(names).toHaveText([shown]);
+      await expect(page.locator("[data-resource] .meter")).toContainText("35%");
+    }
+    await page.getByRole("searchbox").fill("");
+    await expect(names.filter({ hasText: /Acme Corp|globex/ })).toHaveCount(0);
+  } finally {
+    await cluster.end();
   }
-  await page.getByRole("searchbox").fill("");
-  await expect(names.filter({ hasText: /Acme Corp|globex/ })).toHaveCount(0);
 });
 
 test("Wait shows the oldest waiter, even if it is not the next one", async ({ page, worker, home }) => {

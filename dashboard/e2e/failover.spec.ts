@@ -56,7 +56,7 @@ test("a leader dies, and the page goes on by itself; its own node dies and comes
     await until(async () => (await fetch(`${dying.url}/readyz`)).ok);
     await live(page);
     await serving.kill();
-    await expect(page.locator(".banner")).toContainText("Connection lost");
+    await expect(page.locator(".banner")).toContainText("These figures are out of date");
     serving.start();
     await until(async () => (await fetch(`${serving.url}/readyz`)).ok);
     await live(page);

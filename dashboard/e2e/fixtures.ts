@@ -79,6 +79,10 @@ export function row(page: Page, name: string) {
   return page.locator(`[data-resource="${name}"]`);
 }
 
+export function cell(page: Page, name: string, figure: string) {
+  return row(page, name).locator(`[data-figure="${figure}"]`);
+}
+
 export function button(page: Page, name: string) {
   return page.getByRole("button", { name, exact: true });
 }

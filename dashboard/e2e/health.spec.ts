@@ -1,5 +1,5 @@
 import { execFileSync } from "node:child_process";
-import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdir, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { slots, Worker } from "./client.ts";
 import { expect, test } from "./fixtures.ts";
@@ -20,10 +20,7 @@ test("the Cluster page names a node whose disk hangs, until it recovers", async 
     sick.env = { LD_PRELOAD: library, DISK_FAULTS: faults };
     sick.start();
     await until(async () => (await fetch(`${sick.url}/readyz`)).ok);
-    test.skip(
-      !(await readFile(`/proc/${sick.process.pid}/maps`, "utf8")).includes(library),
-      "a static binary",
-    );
+    test.skip(!sick.hasLoaded(library), "a static binary");
     await writeFile(join(faults, "stalled"), "");
     await until(() => new Worker(serving.url).put("render", slots(1)).then(() => true));
 

@@ -1,6 +1,5 @@
 // A node with 2,000 tenants, on which requests timed out last night.
 
-import { readFileSync } from "node:fs";
 import { expect } from "@playwright/test";
 import type { StatsRange } from "../src/api/types.ts";
 import { slots, Worker } from "./client.ts";
@@ -54,7 +53,7 @@ export async function manyTenants(): Promise<ManyTenants> {
   const cluster = await devNode([], clockAt(NIGHT));
   try {
     const [node] = cluster.nodes as [Node];
-    const isShifted = readFileSync(`/proc/${node.process.pid}/maps`, "utf8").includes("faketime");
+    const isShifted = node.hasLoaded("faketime");
     await timeOut(new Worker(node.url));
     await node.kill("SIGTERM");
     node.env = {};

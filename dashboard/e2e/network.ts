@@ -30,6 +30,11 @@ export class Network {
     for (const [socket, pair] of this.#sockets) if (this.#cut.has(pair)) socket.destroy();
   }
 
+  /** Cuts every link between two sets of nodes. */
+  partition(some: number[], others: number[]): void {
+    for (const a of some) for (const b of others) this.cut(a, b);
+  }
+
   /** Accepts connections on all links again. */
   restore(): void {
     this.#cut.clear();

@@ -29,7 +29,6 @@ test("names with a slash, long polls, events and a limit change work behind ngin
   await page.reload();
   await expect(row(page, "plain")).toBeVisible();
 
-  // The open overview learns of the resource only from the event stream.
   const path = "/v1/resources/azure%2Fgpt-4o";
   expect(await send("PUT", path, { limits: slots(1) })).toBe(201);
   expect(await send("POST", `${path}/acquire`, {})).toBe(200);

@@ -1,6 +1,7 @@
 // Real nodes for the tests: each test has its own, on ports that are free, and ends only what it has started.
 
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
+import { readFileSync } from "node:fs";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
@@ -56,6 +57,11 @@ export class Node {
   async ready(): Promise<void> {
     this.url = (await this.says(/listens on (http:\/\/[\d.]+:\d+)[,.]/))[1] ?? "";
     await until(async () => (await fetch(`${this.url}/readyz`)).ok);
+  }
+
+  /** Returns false for a preloaded library if the binary is static. */
+  hasLoaded(library: string): boolean {
+    return readFileSync(`/proc/${this.process.pid}/maps`, "utf8").includes(library);
   }
 
   async kill(how: NodeJS.Signals = "SIGKILL"): Promise<void> {

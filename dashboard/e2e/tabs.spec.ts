@@ -1,9 +1,12 @@
 import type { Page } from "@playwright/test";
 import { slots } from "./client.ts";
-import { expect, live, resourceUrl, row, test, watch } from "./fixtures.ts";
+import { expect, live, resourceUrl, test, watch } from "./fixtures.ts";
 
 // Painting ten large pages without a GPU is slow.
 test.use({ viewport: { width: 400, height: 500 } });
+
+const decisions = (page: Page) =>
+  page.getByRole("region", { name: "Decisions", exact: true }).locator(".tone");
 
 test("ten tabs show live data, and a limit change in the first succeeds", async ({
   page,
@@ -21,8 +24,8 @@ test("ten tabs show live data, and a limit change in the first succeeds", async 
   while (others.length < 9) {
     const tab = await context.newPage();
     watch(tab, complaints);
-    await tab.goto(home);
-    await expect(row(tab, "render")).toBeVisible();
+    await tab.goto(resourceUrl(home, "render"));
+    await live(tab);
     others.push(tab);
   }
 
@@ -31,11 +34,10 @@ test("ten tabs show live data, and a limit change in the first succeeds", async 
   await page.getByRole("button", { name: "Apply" }).click();
   await expect(page.locator(".done")).toContainText(/Version \d+ took effect/);
 
-  // An open overview learns of a new resource only from the event stream.
-  await worker.put("later", slots(1));
-  await worker.acquire("later");
+  // A page learns of a decision only from the event stream.
+  await worker.acquire("render");
   for (const tab of others) {
-    await expect(row(tab, "later").locator('[data-figure="held"]')).toHaveText("1");
+    await expect(decisions(tab).first()).toHaveText("granted");
     await live(tab);
   }
 });
@@ -47,13 +49,14 @@ test("a hidden tab closes its stream, and catches up when it is shown", async ({
       document.dispatchEvent(new Event("visibilitychange"));
     }, hidden);
   await worker.put("render", slots(1));
-  await page.goto(home);
-  await expect(row(page, "render")).toBeVisible();
+  await page.goto(resourceUrl(home, "render"));
+  await live(page);
 
   const closed = page.waitForEvent("requestfailed", (request) => request.url().includes("/v1/events"));
   await setHidden(true);
   await closed;
-  await worker.put("later", slots(1));
+  await worker.acquire("render");
   await setHidden(false);
-  await expect(row(page, "later")).toBeVisible();
+  await expect(page.locator('[data-figure="held"]')).toHaveText("1");
+  await expect(decisions(page).first()).toHaveText("granted");
 });

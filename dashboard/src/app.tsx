@@ -1,11 +1,13 @@
+import { computed } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { cluster } from "./live/cluster.ts";
+import { freshness } from "./live/freshness.ts";
 import { pageOf, type Route, route } from "./router.ts";
 import { DiscardDialog } from "./ui/discard-dialog.tsx";
+import { FreshnessBadge, OldBanner } from "./ui/freshness.tsx";
 import { KeyButton } from "./ui/key-button.tsx";
 import { KeyGate } from "./ui/key-dialog.tsx";
-import { LinkBadge, LostBanner, shownLink } from "./ui/link-badge.tsx";
 import { Outcome } from "./ui/outcome.tsx";
 import { Empty } from "./ui/parts.tsx";
 import { chooseTheme, type Theme, theme } from "./ui/theme.ts";
@@ -75,7 +77,7 @@ function Header({ view }: { view: Route["view"] }) {
         </nav>
         <span class="grow" />
         {cluster.value && <span class="cluster-name">{cluster.value.name}</span>}
-        <LinkBadge />
+        <FreshnessBadge />
         <KeyButton />
         <ThemeSwitch />
       </div>
@@ -122,6 +124,9 @@ function title(of: Route): string {
   return `${"name" in of ? textOf(of.name) : names[of.view]} · RateQueue`;
 }
 
+/** A signal, so that a change updates only the attribute. */
+const mainClass = computed(() => (freshness.value?.state === "old" ? "stale" : ""));
+
 export function App() {
   const main = useRef<HTMLElement>(null);
   const shown = route.value;
@@ -140,8 +145,8 @@ export function App() {
         Skip to the content
       </button>
       <Header view={shown.view} />
-      <LostBanner />
-      <main ref={main} id="main" tabIndex={-1} class={shownLink.value?.state === "lost" ? "stale" : ""}>
+      <OldBanner />
+      <main ref={main} id="main" tabIndex={-1} class={mainClass}>
         <KeyGate needsRead={shown.view !== "new"}>
           <Outcome page={pageOf(shown)} />
           <DiscardDialog page={pageOf(shown)} />

@@ -12,8 +12,9 @@ test("what is not known stays so, and is no zero", () => {
   expect(bins([1, null], 2, 0, "sum")).toEqual([1]);
 });
 
-test("a trailing mean counts what is known", () => {
-  expect(trailing([null, 4, 0, 2, 6], 2)).toEqual([null, 4, 2, 1, 4]);
+test("a trailing mean never takes a few buckets for a whole window", () => {
+  expect(trailing([null, 4, 0, 2, 6], 2)).toEqual([null, 2, 2, 1, 4]);
+  expect(trailing([5, null, 5, 0], 10)).toEqual([0.5, null, 0.5, 0.5]);
 });
 
 test("only a value without neighbors is isolated", () => {

@@ -1,6 +1,5 @@
 import { expect, test } from "vitest";
-import type { Head, Lease, LogEvent, Resource, ResourceStats } from "../src/api/types.ts";
-import { Board, INSTANCE_ROWS_MAX } from "../src/live/board.ts";
+import type { Head, Lease, Resource, ResourceStats } from "../src/api/types.ts";
 import { blocking, briefly, plain, whyWaiting } from "../src/words/blocks.ts";
 import { laneChange } from "../src/words/lane-change.ts";
 import { laneRows, shareWords } from "../src/words/lanes.ts";
@@ -71,19 +70,4 @@ test("with several lanes, a lease waits behind those of its own", () => {
     "first in its lane",
     "behind 1 in its lane",
   ]);
-});
-
-test("the overview bounds the rows of instances, and drops idle ones", () => {
-  const board = new Board();
-  const granted = (resource: string, held: number) =>
-    board.apply({ kind: "granted", group: "eu", at_ms: 1_000, resource, queue_depth: 0, held } as LogEvent);
-
-  expect(granted("user:early", 0)).toBe("user:early");
-  board.setPrefixes(new Set(["user:"]));
-  for (let i = 0; i < INSTANCE_ROWS_MAX + 10; i++) expect(granted(`user:${i}`, i === 0 ? 1 : 0)).toBeNull();
-  expect(granted("other", 0)).toBe("other");
-  expect(board.rows.size).toBe(INSTANCE_ROWS_MAX + 1);
-
-  board.dropIdleInstances(62_000);
-  expect([...board.rows.keys()]).toEqual(["user:0", "other"]);
 });

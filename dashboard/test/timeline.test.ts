@@ -24,7 +24,7 @@ const RANGES = [
 
 test.each(RANGES)("steps of %i ms: a steady rate has no dip or spike around gaps", (stepMs, length) => {
   const recorded = Array.from({ length }, (_, i) =>
-    i % 100 < 40 ? null : 1 + ((i * 37) % (stepMs / 1_000)),
+    i % 100 < 40 ? null : 1 + ((i * 37 - 1) % (stepMs / 1_000)),
   );
   const timeline = steady(stepMs, recorded);
   expect(new Set(timeline.rates(timeline.history.series.granted))).toEqual(new Set([null, 3]));
@@ -47,4 +47,10 @@ test("gaps include partial buckets, but not the start of the history or the futu
     { fromMs: 70_000, toMs: 80_000 },
   ]);
   expect(steady(10_000, [10, 3], 14_000).gaps).toEqual([{ fromMs: 10_000, toMs: 20_000 }]);
+});
+
+test("a series that begins with a burst has the rate of its first ten seconds", () => {
+  const timeline = steady(10_000, [null, 1, 10]);
+  expect(timeline.rates([null, 5, 0])).toEqual([null, 0.5, 0]);
+  expect(timeline.recordedFromMs).toBe(19_000);
 });

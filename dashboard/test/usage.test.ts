@@ -1,6 +1,5 @@
 import { expect, test } from "vitest";
-import type { Head, Lease, Limit, LimitStats, LogEvent, Resource, ResourceStats } from "../src/api/types.ts";
-import { Board } from "../src/live/board.ts";
+import type { Head, Lease, Limit, LimitStats, Resource, ResourceStats } from "../src/api/types.ts";
 import { alerts, blocking, cappedLanes, plain, whyDeferred, whyWaiting } from "../src/words/blocks.ts";
 import { laneRows } from "../src/words/lanes.ts";
 import { burstWords, quotaUse } from "../src/words/usage.ts";
@@ -72,12 +71,4 @@ test("a lane takes the settings of its longest prefix, and shows what is left of
     ["pro:ann", 4, "rpm: 60 of 100 used, 40 left"],
     ["*", 1, ""],
   ]);
-});
-
-test("the request of a pool counts once", () => {
-  const board = new Board();
-  const queued = { kind: "queued", group: "eu", at_ms: 1_000, queue_depth: 3 };
-  board.apply({ ...queued, resource: "east" } as LogEvent);
-  board.apply({ ...queued, resource: "west", queue_duplicates: 2 } as LogEvent);
-  expect([...board.rows.values()].map((row) => row.requests)).toEqual([3, 1]);
 });

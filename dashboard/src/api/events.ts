@@ -10,7 +10,7 @@ import type { LogEvent } from "./types.ts";
 export type Link =
   | { state: "connecting" }
   | { state: "live" }
-  | { state: "lost"; since: number; why: string; retryAt: number };
+  | { state: "lost"; since: number; why: string };
 
 export interface StreamOptions {
   resources?: string[];
@@ -105,9 +105,8 @@ export class EventStream {
         continue;
       }
       this.#lostSince ??= Date.now();
-      const ms = this.host.backoff.next();
-      onLink({ state: "lost", since: this.#lostSince, why, retryAt: Date.now() + ms });
-      await this.#pauseOrWake(ms);
+      onLink({ state: "lost", since: this.#lostSince, why });
+      await this.#pauseOrWake(this.host.backoff.next());
     }
     leave();
   }

@@ -3,16 +3,13 @@
 import { createParser } from "eventsource-parser";
 import { HEADERS_MS, query, send, within } from "./client.ts";
 import { parse } from "./events.ts";
-import type { EventKind, LogEvent } from "./types.ts";
+import type { LogEvent } from "./types.ts";
 
 /** The stream does not mark the end of the journal, so this much silence counts as the end. */
 const QUIET_MS = 1_000;
 
 export interface JournalRange {
-  /** Defaults to all resources. */
-  resource?: string;
-  /** Defaults to all kinds. */
-  kinds?: EventKind[];
+  resource: string;
   group: string;
   /** The first and the last log index. */
   from: number;
@@ -21,7 +18,7 @@ export interface JournalRange {
 
 /** Reports the retained events of a range in order. Returns true if the journal has no older ones. */
 export async function readJournal(
-  { resource, kinds, group, from, to }: JournalRange,
+  { resource, group, from, to }: JournalRange,
   onEvent: (event: LogEvent) => void,
   signal: AbortSignal,
 ): Promise<boolean> {
@@ -37,7 +34,7 @@ export async function readJournal(
     },
   });
 
-  const request = send(`/v1/events${query({ resource, kinds, region: group })}`, {
+  const request = send(`/v1/events${query({ resource, region: group })}`, {
     headers: { Accept: "text/event-stream", "Last-Event-ID": `${group}:${Math.max(1, from)}:0` },
     signal: AbortSignal.any([signal, done.signal]),
   });

@@ -41,12 +41,17 @@ export type KeyAction = Schemas["KeyAction"];
 export type Series = Schemas["ResourceSeries"];
 export type Column = Series["held"];
 export type StatsRange = Schemas["StatsSeries"];
+export type Overview = Schemas["Overview"];
+export type OverviewRow = Schemas["OverviewRow"];
+export type Figures = Schemas["OverviewFigures"];
+export type PlacementTotals = Schemas["PlacementTotals"];
 export type EventKind = Schemas["EventKind"];
 export type LogEvent = With<Schemas["Event"], { resource?: string; cause?: string }>;
 /** A group in the cluster view, or with more fields in the report of a node. */
 export type GroupView = Schemas["GroupView"] & Partial<Schemas["GroupReport"]>;
 export type NodeView = Schemas["NodeView"];
 export type NodeHealth = Schemas["NodeHealth"];
+export type HealthView = Schemas["HealthView"];
 export type Notice = Schemas["Notice"];
 export type LinkView = Schemas["LinkView"];
 export type Report = Schemas["ReportView"];

@@ -2,19 +2,21 @@
 
 import type { Column } from "../api/types.ts";
 
-/** Returns the moving average over `size` buckets, so that single events cause no spikes. */
+/**
+ * Returns the moving average over `size` buckets, so that single events cause no spikes. Every average has that
+ * many: the first buckets after a gap share the first full window, and a shorter run is not scaled up.
+ */
 export function trailing(column: Column, size: number): Column {
-  let sum = 0;
-  let known = 0;
-  const add = (value: number | null | undefined, by: 1 | -1) => {
-    if (value == null) return;
-    sum += value * by;
-    known += by;
-  };
+  let runStart = 0;
   return column.map((value, i) => {
-    add(value, 1);
-    if (i >= size) add(column[i - size], -1);
-    return value === null ? null : sum / known;
+    if (value === null) {
+      runStart = i + 1;
+      return null;
+    }
+    const from = Math.max(runStart, i + 1 - size);
+    const window = column.slice(from, from + size);
+    const run = window.includes(null) ? window.slice(0, window.indexOf(null)) : window;
+    return run.reduce<number>((sum, n) => sum + (n ?? 0), 0) / size;
   });
 }
 

@@ -1,85 +1,46 @@
-// Regions, nodes and leaders. They are loaded at the start, after a leader change, and periodically.
+// The regions and nodes of the cluster, and their health.
 
 import { signal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { failureWords, get, NODE_URL } from "../api/client.ts";
-import type { Link } from "../api/events.ts";
-import type { ClusterView, NodeItem } from "../api/types.ts";
+import { get, NODE_URL } from "../api/client.ts";
+import type { ClusterView, HealthView, NodeHealth, NodeItem, Notice } from "../api/types.ts";
 import type { Target } from "../words/snippets.ts";
+import { usePath, usePolled } from "./polled.ts";
 
+/** The last view that any page has read. Use it for names, and `useHealth` for states. */
 export const cluster = signal<ClusterView | null>(null);
-/** Null until it is loaded. */
-export const nodes = signal<NodeItem[] | null>(null);
-export const clusterError = signal<string | null>(null);
-/** The node's reachability, for views without an event stream. */
-export const clusterLink = signal<Link>({ state: "connecting" });
 
-let pollMs = 0;
-let reading: Promise<void> | null = null;
-let again = false;
-
-async function read(): Promise<void> {
-  try {
-    cluster.value = await get<ClusterView>("/v1/cluster");
-    clusterError.value = null;
-    clusterLink.value = { state: "live" };
-  } catch (error) {
-    const before = clusterLink.value;
-    const why = failureWords(error);
-    clusterError.value = why;
-    const since = before.state === "lost" ? before.since : Date.now();
-    clusterLink.value = { state: "lost", since, why, retryAt: Date.now() + pollMs };
-  }
+async function readView(signal?: AbortSignal): Promise<ClusterView> {
+  cluster.value = await get<ClusterView>("/v1/cluster", signal);
+  return cluster.value;
 }
 
-/** Loads the cluster view. Calls during a load cause one more load after it. */
-export function readCluster(): Promise<void> {
-  if (reading) {
-    again = true;
-    return reading;
-  }
-  reading = read().finally(() => {
-    reading = null;
-    if (again) {
-      again = false;
-      void readCluster();
-    }
-  });
-  return reading;
+/** Loads the cluster view if no page has done so. A failure leaves it unknown. */
+export async function loadCluster(): Promise<void> {
+  if (!cluster.value) await readView().catch(() => {});
 }
 
-export async function readNodes(): Promise<void> {
-  try {
-    nodes.value = (await get<{ items: NodeItem[] }>("/v1/cluster/nodes")).items;
-  } catch (error) {
-    clusterError.value = failureWords(error);
-  }
+export interface Health {
+  view: ClusterView | null;
+  error: string | undefined;
+  /** Null until the nodes have been asked. */
+  items: NodeItem[] | null;
+  vitals: NodeHealth[];
+  notices: Notice[];
 }
 
-/** Polls while a view that shows the cluster is mounted. Returns a function that stops polling. */
-export function watchCluster(everyMs: number, withNodes: boolean): () => void {
-  pollMs = everyMs;
-  let stopped = false;
-  let timer: ReturnType<typeof setTimeout>;
-  const round = async () => {
-    if (!document.hidden) {
-      await readCluster();
-      if (withNodes) await readNodes();
-    }
-    if (!stopped) timer = setTimeout(round, everyMs);
-  };
-  void round();
-  return () => {
-    stopped = true;
-    clearTimeout(timer);
-  };
+/** Polls everything that a page shows about health. A silent node delays only `items`. */
+export function useHealth(): Health {
+  const { value: view, error } = usePolled(readView, []);
+  const nodes = usePath<{ items: NodeItem[] }>("/v1/cluster/nodes").value;
+  const health = usePath<HealthView>("/v1/cluster/health").value;
+  const items = nodes?.items ?? null;
+  return { view, error: error?.text, items, vitals: health?.items ?? [], notices: health?.notices ?? [] };
 }
 
 /** Returns the target of code snippets, and loads the cluster view if necessary. */
 export function useTarget(): Target {
-  useEffect(() => {
-    if (!cluster.value) void readCluster();
-  }, []);
+  useEffect(() => void loadCluster(), []);
   return { origin: NODE_URL, view: cluster.value };
 }
 

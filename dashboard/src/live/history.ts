@@ -1,13 +1,12 @@
 // The chart series of one resource, loaded once and then updated incrementally.
 
-import { signal } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
-import { failureWords, get, query } from "../api/client.ts";
+import { get, query } from "../api/client.ts";
 import type { Column, Series, StatsRange } from "../api/types.ts";
 import { isLong, type Range, rangeOf, type Span } from "../words/chart-query.ts";
 import { clock } from "./clock.ts";
+import { POLL_MS, Poll } from "./poll.ts";
 
-const POLL_MS_MIN = 2_000;
 const POLL_MS_MAX = 30_000;
 
 export interface History {
@@ -82,97 +81,86 @@ export function join(old: History, fresh: History, length: number): History | nu
 }
 
 class HistoryReader {
-  readonly history = signal<History | null>(null);
-  readonly error = signal<string | null>(null);
-  /** True once the server is known to have no series for the resource. */
-  readonly unknown = signal(false);
-
-  #timer: ReturnType<typeof setTimeout> | undefined;
-  #stop = new AbortController();
+  /** `history` is null if the node has no series for the resource. */
+  readonly poll: Poll<{ history: History | null }> = new Poll(
+    async (signal) => {
+      const { period } = this;
+      const read =
+        typeof period === "string" ? this.#readRange(period, signal) : this.#readSpan(period, signal);
+      return { history: await read };
+    },
+    (value) => this.#interval(value?.history ?? null),
+  );
 
   constructor(
     readonly name: string,
     readonly period: Range | Span,
-    readonly region: string | undefined,
+    readonly region: string,
   ) {}
 
-  start(): void {
-    void this.#round();
-  }
-
-  close(): void {
-    this.#stop.abort();
-    clearTimeout(this.#timer);
-  }
-
-  async #round(): Promise<void> {
-    if (!document.hidden) await this.#read().catch((error: unknown) => this.#fail(error));
+  #interval(shown: History | null): number | null {
     const { period } = this;
-    const shown = this.history.value;
     // A period in the past no longer changes.
-    if (typeof period !== "string" && shown && period.toMs + shown.stepMs < (shown.sampledMs ?? 0)) return;
-    const delay = Math.min(POLL_MS_MAX, Math.max(POLL_MS_MIN, this.history.value?.stepMs ?? 0));
-    if (!this.#stop.signal.aborted) this.#timer = setTimeout(() => void this.#round(), delay);
+    if (typeof period !== "string" && shown && period.toMs + shown.stepMs < (shown.sampledMs ?? 0))
+      return null;
+    return Math.min(POLL_MS_MAX, Math.max(POLL_MS, shown?.stepMs ?? 0));
   }
 
-  #fail(error: unknown): void {
-    if (!this.#stop.signal.aborted) this.error.value = failureWords(error);
-  }
-
-  async #read(): Promise<void> {
-    const { period } = this;
-    const fresh = await (typeof period === "string" ? this.#readRange(period) : this.#readSpan(period));
-    this.error.value = null;
-    this.unknown.value = fresh === null;
-    if (fresh?.series.queue_depth.length) this.history.value = fresh;
-  }
-
-  async #readRange(range: Range): Promise<History | null> {
-    const old = isLong(range) ? null : this.history.value;
-    const fresh = await this.#fetch(range, old?.endMs);
-    if (!old || !fresh?.series.queue_depth.length) return fresh;
+  async #readRange(range: Range, signal: AbortSignal): Promise<History | null> {
+    const old = isLong(range) ? null : this.poll.value.peek()?.history;
+    const fresh = await this.#fetch(range, signal, old?.endMs);
+    if (!old || !fresh) return fresh;
+    if (fresh.series.queue_depth.length === 0) return old;
     // Reload everything after a gap, which a long-hidden tab or a different node can cause.
-    return join(old, fresh, old.series.queue_depth.length) ?? this.#fetch(range);
+    return join(old, fresh, old.series.queue_depth.length) ?? this.#fetch(range, signal);
   }
 
   /** Reads the shortest buckets that the node has for a span. */
-  async #readSpan(span: Span): Promise<History | null> {
+  async #readSpan(span: Span, signal: AbortSignal): Promise<History | null> {
     const range = rangeOf(span, clock.now());
-    const fine = await this.#fetch(range);
+    const fine = await this.#fetch(range, signal);
     // The first response corrects the clock, if that of the browser is wrong.
     const corrected = rangeOf(span, clock.now());
-    const history = corrected === range ? fine : await this.#fetch(corrected);
+    const history = corrected === range ? fine : await this.#fetch(corrected, signal);
     const fromMs = recordedFrom(history, span.fromMs);
     if (isLong(corrected) || fromMs <= span.fromMs) return history;
     // Only the long ranges outlast a restart of the node, or the eviction of an instance.
-    const coarse = await this.#fetch("24h");
+    const coarse = await this.#fetch("24h", signal);
     const hasMore = coarse && recordedFrom(coarse, span.fromMs) + coarse.stepMs <= fromMs;
     return hasMore || fromMs >= span.toMs ? (coarse ?? history) : history;
   }
 
-  async #fetch(range: Range, afterMs?: number): Promise<History | null> {
+  async #fetch(range: Range, signal: AbortSignal, afterMs?: number): Promise<History | null> {
     const path = `/v1/stats${query({
       range,
       resource: [this.name],
       region: this.region,
       after_ms: afterMs,
     })}`;
-    const stats = await get<StatsRange>(path, this.#stop.signal);
+    const stats = await get<StatsRange>(path, signal);
     clock.note(stats.sampled_ms ?? stats.end_ms);
     const series = stats.resources[this.name];
     return series ? historyOf(stats, series) : null;
   }
 }
 
+export interface LoadedHistory {
+  history: History | null;
+  /** True once the node is known to have no series for the resource. */
+  isUnknown: boolean;
+  error: string | undefined;
+}
+
 /** Follows the history of a resource while the component is mounted. */
-export function useHistory(name: string, period: Range | Span, region: string | undefined): HistoryReader {
-  const reader = useMemo(
+export function useHistory(name: string, period: Range | Span, region: string): LoadedHistory {
+  const { poll } = useMemo(
     () => new HistoryReader(name, period, region),
     [name, JSON.stringify(period), region],
   );
   useEffect(() => {
-    reader.start();
-    return () => reader.close();
-  }, [reader]);
-  return reader;
+    poll.start();
+    return () => poll.stop();
+  }, [poll]);
+  const history = poll.value.value?.history;
+  return { history: history ?? null, isUnknown: history === null, error: poll.error.value?.text };
 }

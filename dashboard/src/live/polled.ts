@@ -1,57 +1,38 @@
-// Polling, for views that have no event stream.
+// Polls for components.
 
-import { useEffect, useState } from "preact/hooks";
-import { ApiError, failureWords, get } from "../api/client.ts";
-
-const POLL_MS = 2_000;
+import { useEffect, useMemo, useRef } from "preact/hooks";
+import { get } from "../api/client.ts";
+import { POLL_MS, Poll, type PollError } from "./poll.ts";
 
 export interface Polled<T> {
-  /** The last result, which is kept while later reads fail. */
+  /** The last result. While later reads fail, the page marks it as old. */
   value: T | null;
-  error: { text: string; missing: boolean } | null;
+  error: PollError | null;
 }
 
-/** Repeats `read` while the tab is visible, and at once when one of `inputs` changes. */
+/** Repeats `read` while the component is mounted, and at once when one of `inputs` changes. */
 export function usePolled<T>(
   read: (signal: AbortSignal) => Promise<T>,
   inputs: unknown[],
   everyMs = POLL_MS,
 ): Polled<T> {
-  const [state, setState] = useState<Polled<T>>({ value: null, error: null });
+  const latest = useRef(read);
+  latest.current = read;
+  const poll = useMemo(() => {
+    const readLatest = (signal: AbortSignal) => latest.current(signal);
+    return new Poll(readLatest, () => everyMs);
+  }, [everyMs]);
 
+  // The first call does nothing, because the poll has not started.
+  useEffect(poll.now, inputs);
   useEffect(() => {
-    const stop = new AbortController();
-    let timer: ReturnType<typeof setTimeout>;
-    const round = async () => {
-      try {
-        const value = document.hidden ? null : await read(stop.signal);
-        if (value !== null && !stop.signal.aborted) setState({ value, error: null });
-      } catch (failure) {
-        const missing = failure instanceof ApiError && failure.status === 404;
-        const error = { text: failureWords(failure), missing };
-        if (!stop.signal.aborted) setState(({ value }) => ({ value, error }));
-      }
-      if (!stop.signal.aborted) timer = setTimeout(round, document.hidden ? POLL_MS : everyMs);
-    };
-    void round();
-    return () => {
-      stop.abort();
-      clearTimeout(timer);
-    };
-  }, inputs);
-
-  return state;
+    poll.start();
+    return () => poll.stop();
+  }, [poll]);
+  return { value: poll.value.value, error: poll.error.value };
 }
 
-/** Polls a list, which is empty if the node rejects the request, as for a key without the scope. */
-export function useOptionalList<T>(path: string, everyMs = POLL_MS): T[] {
-  const read = async (signal: AbortSignal) => {
-    try {
-      return (await get<{ items: T[] }>(path, signal)).items;
-    } catch (failure) {
-      if (failure instanceof ApiError) return [];
-      throw failure;
-    }
-  };
-  return usePolled(read, [path], everyMs).value ?? [];
+/** Polls the response to one path. */
+export function usePath<T>(path: string, everyMs = POLL_MS): Polled<T> {
+  return usePolled((signal) => get<T>(path, signal), [path], everyMs);
 }

@@ -94,7 +94,12 @@ export class Timeline {
 
   /** Divides counts by the recorded time, so that a partly recorded bucket does not look like a dip. */
   rates(counts: Column, perSeconds = 1): Column {
-    const seconds = this.points(this.#seconds, "sum");
+    // The first requests of a resource are no rate over the second in which its series began.
+    const [first, least] = [this.#seconds.findIndex(Boolean), Math.min(RATE_MS, this.history.stepMs) / 1_000];
+    const seconds = this.points(
+      this.#seconds.map((n, i) => (i === first ? Math.max(n ?? 0, least) : n)),
+      "sum",
+    );
     const sums = this.points(trailing(counts, Math.ceil(RATE_MS / this.history.stepMs)), "sum");
     return sums.map((sum, i) => (sum === null || !seconds[i] ? null : (sum * perSeconds) / seconds[i]));
   }
@@ -107,6 +112,12 @@ export class Timeline {
       if (value > 0 && value >= (peak?.value ?? 0)) peak = { value, ...this.#span(i) };
     }
     return peak;
+  }
+
+  /** The time at which the recording began, or the start of the range if that is later. */
+  get recordedFromMs(): number | null {
+    const first = this.#seconds.findIndex(Boolean);
+    return first < 0 ? null : this.#span(first).toMs - (this.#seconds[first] ?? 0) * 1_000;
   }
 
   /** The spans that were not recorded in full, apart from the bucket in which the recording began. */

@@ -1,23 +1,18 @@
-// A decorative sparkline beside a number.
-//
-// It uses an SVG path, because creating and destroying sixty canvases would dominate the cost of scrolling a
-// long list.
+// A decorative sparkline of the last minute, beside a number.
 
-import { useEffect, useRef } from "preact/hooks";
-import type { Row } from "../live/board.ts";
-import { clock } from "../live/clock.ts";
+import type { Column } from "../api/types.ts";
+import { trailing } from "../live/bins.ts";
 
-/**
- * Coordinates are in tenths of a pixel, because integers are fast to format and a list updates sixty charts
- * at once.
- */
+/** Coordinates are in tenths of a pixel. */
 const WIDTH = 960;
 const HEIGHT = 240;
 const MARGIN = 15;
 const OUTSIDE = 30;
 /** The minimum scale, so that a single grant does not look like a peak. */
 const FLOOR = 4;
-const values = new Float32Array(60);
+const SECONDS = 60;
+/** The window of a rate, in seconds. */
+const RATE_S = 10;
 
 interface Drawing {
   path: string;
@@ -26,56 +21,34 @@ interface Drawing {
 
 /**
  * Returns the path through the values and around the area below them. Its right and bottom edges are outside
- * the view box, and it is left open so that the left edge is not drawn. Leading unknown values are skipped.
+ * the view box, and it is left open so that the left edge is not drawn. It starts after the last unknown value.
  */
-export function draw(points: Float32Array): Drawing {
-  let most = FLOOR;
-  let quiet = true;
-  for (const value of points) {
-    if (value > most) most = value;
-    if (value > 0) quiet = false;
-  }
+export function draw(points: Column): Drawing {
+  const first = points.lastIndexOf(null) + 1;
+  const known = points.slice(first).map((value) => value ?? 0);
+  if (known.length === 0) return { path: "", quiet: true };
 
-  const xOf = (i: number) => Math.round((i * WIDTH) / (points.length - 1));
-  const yOf = (value: number) => HEIGHT - MARGIN - Math.round((value / most) * (HEIGHT - 2 * MARGIN));
-  const first = points.findIndex((value) => !Number.isNaN(value));
-  if (first < 0) return { path: "", quiet };
-
-  let y = yOf(points[first] as number);
-  let path = `M${xOf(first)} ${y}`;
-  for (let i = first + 1; i < points.length; i++) {
-    const next = yOf(points[i] as number);
-    if (next === y) continue;
-    // A run of equal values is one line segment.
-    path += `H${xOf(i - 1)}L${xOf(i)} ${next}`;
-    y = next;
-  }
-  return { path: `${path}H${WIDTH + OUTSIDE}V${HEIGHT + OUTSIDE}H${xOf(first)}`, quiet };
+  const most = Math.max(FLOOR, ...known);
+  const xOf = (i: number) => Math.round(((first + i) * WIDTH) / (points.length - 1));
+  const ys = known.map((value) => HEIGHT - MARGIN - Math.round((value / most) * (HEIGHT - 2 * MARGIN)));
+  // A run of equal values is one line segment.
+  const steps = ys.map((y, i) => (i === 0 || y === ys[i - 1] ? "" : `H${xOf(i - 1)}L${xOf(i)} ${y}`));
+  const path = `M${xOf(0)} ${ys[0]}${steps.join("")}H${WIDTH + OUTSIDE}V${HEIGHT + OUTSIDE}H${xOf(0)}`;
+  return { path, quiet: !known.some(Boolean) };
 }
 
 interface Props {
-  row: Row;
-  figure: "depth" | "granted";
+  /** One value for each second. A resource without activity has none. */
+  series: Column | undefined;
+  /** The number beside the line. */
+  now: number | undefined;
   tone: "warm" | "accent";
+  isRate?: boolean;
 }
 
-export function Spark({ row, figure, tone }: Props) {
-  const path = useRef<SVGPathElement>(null);
-  const drawn = useRef("");
-
-  // Draw after the row has been painted. Drawing both in one frame would make scrolling stutter.
-  useEffect(() => {
-    if (row.hasRing && row.depth !== null)
-      row.ring.copy(figure, row.windowEnd(Math.floor(clock.now() / 1_000)) - 1, values);
-    else values.fill(row.depth === null ? Number.NaN : 0);
-    const drawing = draw(values);
-    // Most rows have not changed since the last tick.
-    if (drawing.path === drawn.current) return;
-    drawn.current = drawing.path;
-    path.current?.setAttribute("d", drawing.path);
-    path.current?.setAttribute("class", drawing.quiet ? "quiet" : "");
-  });
-
+export function Spark({ series, now, tone, isRate }: Props) {
+  const points = series ? (isRate ? trailing(series, RATE_S) : series).slice(-SECONDS) : [];
+  const { path, quiet } = draw(!series && now === 0 ? [0, 0] : points);
   return (
     <svg
       class={`spark ${tone}`}
@@ -83,7 +56,7 @@ export function Spark({ row, figure, tone }: Props) {
       preserveAspectRatio="none"
       aria-hidden="true"
     >
-      <path ref={path} />
+      <path d={path} class={quiet ? "quiet" : ""} />
     </svg>
   );
 }

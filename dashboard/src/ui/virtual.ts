@@ -19,29 +19,6 @@ export function rangeOf(top: number, height: number, row: number, count: number,
   return { first, end };
 }
 
-/** Tracks the visible rows of a list that scrolls with the page. */
-export function useWindowRange(list: RefObject<HTMLElement | null>, row: number, count: number): Range {
-  const [range, setRange] = useState<Range>({ first: 0, end: 40 });
-
-  useLayoutEffect(() => {
-    const measure = () => {
-      if (!list.current) return;
-      const top = -list.current.getBoundingClientRect().top;
-      const next = rangeOf(top, innerHeight, row, count);
-      setRange((old) => (old.first === next.first && old.end === next.end ? old : next));
-    };
-    measure();
-    addEventListener("scroll", measure, { passive: true });
-    addEventListener("resize", measure);
-    return () => {
-      removeEventListener("scroll", measure);
-      removeEventListener("resize", measure);
-    };
-  }, [list, row, count]);
-
-  return range;
-}
-
 /** Tracks the visible rows of a list in its own scroll container. */
 export function useBoxRange(box: RefObject<HTMLElement | null>, row: number, count: number): Range {
   const [range, setRange] = useState<Range>({ first: 0, end: 20 });

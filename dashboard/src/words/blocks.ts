@@ -205,6 +205,8 @@ export function idle(
   }
   const state = [...names(full), full.length === 1 ? " is full" : " are full"];
   if (left.length > 0) return [...state, ": resources that enforce this budget reject its requests"];
+  if (settings?.queue.max_waiting === 0 || settings?.queue.max_wait_ms === 0)
+    return [...state, ": the next request is rejected, because this resource has no queue"];
   return [...state, `: the next request will wait${settings?.queue.fail_fast ? " or fail fast" : ""}`];
 }
 

@@ -39,8 +39,9 @@ export function lagOf(told: Told, group: string, node: number): number | null {
 
 export function verdict(item: NodeItem, told: Told, health: NodeHealth[] = []): Verdict {
   if (!item.reachable || !item.report) return { bad: true, words: ["unreachable"] };
-  const problems = health.find(({ node }) => node === item.node)?.problems ?? [];
-  const words = problems.map(({ detail }) => detail);
+  const own = health.find(({ node }) => node === item.node);
+  const words = own?.problems.map(({ detail }) => detail) ?? [];
+  if (own?.overloaded) words.push("overloaded");
   if (!item.report.ready) words.push("not ready");
   const room = item.report.disk && ROOM[item.report.disk.room];
   if (room) words.push(room);

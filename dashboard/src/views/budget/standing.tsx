@@ -1,11 +1,11 @@
 // The state of a budget: its remainder, its rejections, and the reports of its regional copies.
 
-import { get } from "../../api/client.ts";
 import type { Report, Resource } from "../../api/types.ts";
-import { startsLate, useHistory } from "../../live/history.ts";
-import { usePolled } from "../../live/polled.ts";
+import { useHistory } from "../../live/history.ts";
+import { usePath } from "../../live/polled.ts";
 import type { Snapshot } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
+import { Timeline } from "../../live/timeline.ts";
 import { pauseWords } from "../../words/blocks.ts";
 import { budgetRanges, isShadow, remainderWords } from "../../words/budgets.ts";
 import { overdueWords } from "../../words/copies.ts";
@@ -15,25 +15,28 @@ import { unitsOf } from "../../words/money.ts";
 import type { Role } from "../../words/role.ts";
 import { fullestLimit } from "../../words/spending.ts";
 
+const HOUR_MS = 3_600_000;
+
+/** Counts the rejections of the time that the node has recorded, which may be less than the hour. */
 function Rejections({ resource }: { resource: Resource }) {
-  const reader = useHistory(resource.name, "1h", resource.placement);
-  const history = reader.history.value;
-  const total = history?.series.rejected_as_budget?.reduce<number>((sum, n) => sum + (n ?? 0), 0);
-  const missing = reader.unknown.value ? "None recorded" : NONE;
+  const { history, isUnknown } = useHistory(resource.name, "1h", resource.placement);
+  const timeline = history && new Timeline(history);
+  const fromMs = timeline?.recordedFromMs;
+  const isLate = history && fromMs && fromMs > history.endMs - HOUR_MS;
+  const total = timeline && fromMs && count(timeline.total(history.series.rejected_as_budget ?? []));
+  const bound = timeline?.gaps.length ? "≥\u00a0" : "";
   return (
     <div>
-      <dt>
-        Rejected {history && startsLate(history) ? `since ${moment(history.sinceMs)}` : "in the last hour"}
-      </dt>
-      <dd data-figure="rejected">{total === undefined ? missing : count(total)}</dd>
+      <dt>Rejected {isLate ? `since ${moment(fromMs)}` : "in the last hour"}</dt>
+      <dd data-figure="rejected">{total ? bound + total : isUnknown ? "Not recorded" : NONE}</dd>
     </div>
   );
 }
 
 /** Shows nothing if the reports cannot be read, because the rest of the page does not depend on them. */
 function Reports() {
-  const { value, error } = usePolled((signal) => get<{ items: Report[] }>("/v1/cluster/reports", signal), []);
-  if (error || !value?.items.length) return null;
+  const { value } = usePath<{ items: Report[] }>("/v1/cluster/reports");
+  if (!value?.items.length) return null;
   const overdue = overdueWords(value.items).join(" ");
   return (
     <p class="then" aria-live="polite" data-figure="reports">

@@ -12,7 +12,8 @@ interface MemberProps {
 
 function MemberRow({ name, node, told }: MemberProps) {
   const group = told.get(node)?.[name];
-  const lag = lagOf(told, name, node);
+  // A leader knows only what a silent member lacked when it last responded.
+  const lag = group ? lagOf(told, name, node) : null;
   const alone = group?.role === "leader" && group.leader == null;
   return (
     <tr class={group ? "" : "gone"}>
@@ -49,16 +50,23 @@ function MemberRow({ name, node, told }: MemberProps) {
 
 function Group({ name, view, told }: { name: string; view: ClusterView; told: Told }) {
   const sample = view.groups[name] ?? [...told.values()].find((groups) => groups[name])?.[name];
-  if (!sample) return null;
-  const members = [...sample.voters, ...sample.learners].sort((a, b) => a - b);
+  const ids = sample ? [...sample.voters, ...sample.learners] : view.regions[name]?.nodes.map(({ id }) => id);
+  const members = (ids ?? []).sort((a, b) => a - b);
   return (
     <section class="card list group" aria-label={`Group ${name}`}>
       <div class="section-head">
         <h3 class="break">{name}</h3>
-        <span class={sample.leader == null ? "warn-text" : "muted"} data-leader={sample.leader ?? ""}>
-          {sample.leader == null ? "no leader" : `led by node ${sample.leader}`}, term {count(sample.term)}
-        </span>
-        <span class="muted">{membersWords(sample)}</span>
+        {sample ? (
+          <>
+            <span class={sample.leader == null ? "warn-text" : "muted"} data-leader={sample.leader ?? ""}>
+              {sample.leader == null ? "no leader" : `led by node ${sample.leader}`}, term{" "}
+              {count(sample.term)}
+            </span>
+            <span class="muted">{membersWords(sample)}</span>
+          </>
+        ) : (
+          <span class="warn-text">no member responds</span>
+        )}
       </div>
       <div class="scroll flat" tabIndex={0} role="region" aria-label={`Members of ${name}`}>
         <table class="stack members">
@@ -86,9 +94,9 @@ function Group({ name, view, told }: { name: string; view: ClusterView; told: To
   );
 }
 
-export function Groups({ view, items }: { view: ClusterView; items: NodeItem[] | null }) {
+export function Groups({ view, items }: { view: ClusterView; items: NodeItem[] }) {
   const told = toldBy(view, items);
-  const names = new Set([...told.values()].flatMap((groups) => Object.keys(groups)));
+  const names = new Set([...Object.keys(view.regions), ...Object.keys(view.groups)]);
   return (
     <section aria-label="Groups">
       <h2>Groups</h2>

@@ -1,5 +1,4 @@
 import type { ClusterView, NodeHealth, NodeItem } from "../../api/types.ts";
-import { useOptionalList } from "../../live/polled.ts";
 import { Empty } from "../../ui/parts.tsx";
 import { toldBy, type Verdict, verdict } from "../../words/cluster.ts";
 import { bytes, duration } from "../../words/format.ts";
@@ -79,8 +78,13 @@ function leadsOf(view: ClusterView, items: NodeItem[] | null, id: number): strin
   return [...leads].sort();
 }
 
-export function NodeCards({ view, items }: { view: ClusterView; items: NodeItem[] | null }) {
-  const health = useOptionalList<NodeHealth>("/v1/cluster/health");
+interface Props {
+  view: ClusterView;
+  items: NodeItem[] | null;
+  vitals: NodeHealth[];
+}
+
+export function NodeCards({ view, items, vitals }: Props) {
   const told = toldBy(view, items);
   const known = Object.values(view.regions).flatMap((region) => region.nodes);
   const all: Member[] = items
@@ -89,7 +93,7 @@ export function NodeCards({ view, items }: { view: ClusterView; items: NodeItem[
         region: item.region,
         http: item.http,
         item,
-        verdict: verdict(item, told, health),
+        verdict: verdict(item, told, vitals),
       }))
     : known.map((node) => ({ ...node, item: null, verdict: null }));
   const bad = all.filter((node) => node.verdict?.bad).length;

@@ -1,8 +1,6 @@
 // The cluster page: regions, nodes and groups, with their leaders, replication lag and free space.
 
-import { useEffect } from "preact/hooks";
-import { cluster, clusterError, clusterLink, nodes, watchCluster } from "../../live/cluster.ts";
-import { shownLink } from "../../ui/link-badge.tsx";
+import { useHealth } from "../../live/cluster.ts";
 import { Problem } from "../../ui/parts.tsx";
 import { Groups } from "./groups.tsx";
 import { NodeCards } from "./nodes.tsx";
@@ -10,19 +8,7 @@ import { Notices } from "./notices.tsx";
 import { Regions } from "./regions.tsx";
 
 export function ClusterPage() {
-  useEffect(() => {
-    const stop = watchCluster(3_000, true);
-    const follow = clusterLink.subscribe((link) => {
-      shownLink.value = link;
-    });
-    return () => {
-      follow();
-      stop();
-      shownLink.value = null;
-    };
-  }, []);
-  const view = cluster.value;
-  const error = clusterError.value;
+  const { view, error, items, vitals, notices } = useHealth();
   return (
     <>
       <div class="page-head">
@@ -33,11 +19,11 @@ export function ClusterPage() {
           </p>
         )}
       </div>
-      <Notices />
+      <Notices notices={notices} />
       {error && !view && <Problem text={error} />}
-      {view && Object.keys(view.regions).length > 1 && <Regions view={view} items={nodes.value} />}
-      {view && <NodeCards view={view} items={nodes.value} />}
-      {view && <Groups view={view} items={nodes.value} />}
+      {view && Object.keys(view.regions).length > 1 && <Regions view={view} items={items} />}
+      {view && <NodeCards view={view} items={items} vitals={vitals} />}
+      {view && items && <Groups view={view} items={items} />}
     </>
   );
 }

@@ -1,14 +1,15 @@
 // The regions of a cluster that has several: their links, their problems and the global leader.
 
 import type { ClusterView, LinkView, NodeItem } from "../../api/types.ts";
-import { useOptionalList } from "../../live/polled.ts";
+import { usePath } from "../../live/polled.ts";
 import { problemsOf, topologyOf } from "../../words/regions.ts";
 import { RegionDiagram } from "./diagram.tsx";
 import { RoundTrips } from "./round-trips.tsx";
 
 export function Regions({ view, items }: { view: ClusterView; items: NodeItem[] | null }) {
   // Without this list, the links of the serving node are still known.
-  const topology = topologyOf(view, items ?? [], useOptionalList<LinkView>("/v1/cluster/links"));
+  const links = usePath<{ items: LinkView[] }>("/v1/cluster/links").value?.items ?? [];
+  const topology = topologyOf(view, items ?? [], links);
   const leading = topology.regions.find(({ leader }) => leader !== null);
   return (
     <section aria-label="Regions">

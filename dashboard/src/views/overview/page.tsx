@@ -1,97 +1,60 @@
 // The overview: the regions, then all resources with the busiest first.
 
-import { useEffect, useMemo, useState } from "preact/hooks";
-import { cluster, watchCluster } from "../../live/cluster.ts";
-import { useLoaded } from "../../live/loaded.ts";
-import type { Filter, Sort, State } from "../../live/order.ts";
-import { Overview } from "../../live/overview.ts";
-import { tick } from "../../live/ticker.ts";
-import { shownLink } from "../../ui/link-badge.tsx";
+import { useState } from "preact/hooks";
+import { useHealth } from "../../live/cluster.ts";
+import { type Selection, useOverview } from "../../live/overview.ts";
+import { Pager } from "../../ui/pager.tsx";
 import { Problem } from "../../ui/parts.tsx";
+import { gapsOf } from "../../words/overview.ts";
 import { Notices } from "../cluster/notices.tsx";
-import { FirstSteps } from "./first-steps.tsx";
+import { NoRows } from "./no-rows.tsx";
 import { PeaksButton } from "./peaks.tsx";
 import { Regions } from "./regions.tsx";
 import { Table } from "./table.tsx";
 import { Toolbar } from "./toolbar.tsx";
 import { Totals } from "./totals.tsx";
 
-/** The pause in typing after which a search asks the server. */
-const SEARCH_DELAY_MS = 250;
-
 // The list keeps its state while the user visits a resource's page.
-let remembered: { filter: Filter; sort: Sort } = {
-  filter: { text: "", region: "", state: "all" as State },
-  sort: "hottest",
-};
+let remembered: Selection = { text: "", region: "", state: "", sort: "busiest", cursors: [] };
 
 export function OverviewPage() {
-  const [filter, setFilter] = useState(remembered.filter);
-  const [sort, setSort] = useState(remembered.sort);
-  remembered = { filter, sort };
-
-  // The node streams its own groups. Those of another region must be requested.
-  const groups = cluster.value?.groups;
-  const elsewhere = filter.region !== "" && groups !== undefined && !(filter.region in groups);
-  const region = elsewhere ? filter.region : "";
-  const overview = useMemo(() => new Overview(region), [region]);
-
-  useEffect(() => {
-    const stop = watchCluster(15_000, true);
-    return stop;
-  }, []);
-
-  useEffect(() => {
-    overview.start();
-    const follow = overview.link.subscribe((link) => {
-      shownLink.value = link;
-    });
-    return () => {
-      follow();
-      overview.close();
-      shownLink.value = null;
-    };
-  }, [overview]);
-
-  const loading = overview.loading.value;
-  const search = useLoaded(
-    async (signal) => {
-      await new Promise((resolve) => setTimeout(resolve, SEARCH_DELAY_MS));
-      if (!signal.aborted) await overview.search(filter.text, signal);
-    },
-    [overview, filter.text, loading],
-  );
-  const error = overview.error.value;
-  const waiting = loading && overview.board.rows.size === 0;
-  const empty = !loading && !error && overview.board.rows.size === 0 && overview.board.prefixes.size === 0;
-  if (empty) tick.value; // The first resource may arrive as an event.
+  const [selection, setSelection] = useState(remembered);
+  remembered = selection;
+  const select = (change: Partial<Selection>) => setSelection({ ...selection, cursors: [], ...change });
+  const health = useHealth();
+  const { value: overview, error } = useOverview(selection);
 
   return (
     <>
       <div class="page-head">
         <h1>Overview</h1>
         <PeaksButton />
-        <Totals overview={overview} region={filter.region} />
+        <Totals overview={overview} />
       </div>
-      <Notices />
-      <Regions
-        overview={overview}
-        chosen={filter.region}
-        onChoose={(name) => setFilter({ ...filter, region: name })}
-      />
-      {error && <Problem text={error} />}
-      {overview.unreachable.value.length > 0 && (
-        <p class="note">
-          The resources of {overview.unreachable.value.join(", ")} may be missing: the region is unreachable.
-        </p>
-      )}
-      {empty && <FirstSteps />}
-      {waiting && <p class="note">Loading…</p>}
-      {!empty && !waiting && (
+      <Notices notices={health.notices} />
+      <Regions health={health} chosen={selection.region} onChoose={(region) => select({ region })} />
+      {!overview && (error ? <Problem text={error.text} /> : <p class="note">Loading…</p>)}
+      {overview && (
         <>
-          <Toolbar filter={filter} sort={sort} onFilter={setFilter} onSort={setSort} />
-          {search.error && <p class="note">Idle instances were not searched. {search.error}</p>}
-          <Table overview={overview} filter={filter} sort={sort} loading={loading} />
+          {gapsOf(overview).map((gap, i) => (
+            <p key={i} class="note break" data-figure="gap">
+              {gap}
+            </p>
+          ))}
+          <Toolbar selection={selection} onChange={select} />
+          {overview.items.length > 0 ? (
+            <Table overview={overview} />
+          ) : (
+            <NoRows overview={overview} selection={selection} />
+          )}
+          <Pager
+            cursors={selection.cursors}
+            next={overview.next_cursor ?? null}
+            onChange={(cursors) => {
+              select({ cursors });
+              scrollTo(0, 0);
+            }}
+          />
         </>
       )}
     </>

@@ -1,15 +1,10 @@
 // Regions with their nodes and leaders. Choosing one shows its resources only.
 
 import type { ClusterView, NodeHealth, NodeItem } from "../../api/types.ts";
-import { cluster, nodes } from "../../live/cluster.ts";
-import type { Overview } from "../../live/overview.ts";
-import { useOptionalList } from "../../live/polled.ts";
+import type { Health } from "../../live/cluster.ts";
 import { toldBy, verdict } from "../../words/cluster.ts";
 import { duration, plural } from "../../words/format.ts";
 import { ownRegion } from "../../words/regions.ts";
-
-/** The node asks every other node for its health. */
-const HEALTH_POLL_MS = 15_000;
 
 interface Card {
   name: string;
@@ -21,8 +16,8 @@ interface Card {
 function leaderOf(view: ClusterView, items: NodeItem[], group: string): number | null | undefined {
   const own = view.groups[group];
   if (own) return own.leader ?? null;
-  const told = items.flatMap((item) => item.report?.groups[group]?.leader ?? []);
-  return told[0];
+  const told = items.flatMap((item) => item.report?.groups[group] ?? []);
+  return told.length > 0 ? (told.find(({ leader }) => leader != null)?.leader ?? null) : undefined;
 }
 
 function leaderWords(leader: number | null | undefined): string {
@@ -64,18 +59,16 @@ export function cards(view: ClusterView, items: NodeItem[], health: NodeHealth[]
 }
 
 interface Props {
-  overview: Overview;
+  health: Health;
   chosen: string;
   onChoose: (name: string) => void;
 }
 
-export function Regions({ chosen, onChoose }: Props) {
-  const view = cluster.value;
-  const health = useOptionalList<NodeHealth>("/v1/cluster/health", HEALTH_POLL_MS);
+export function Regions({ health: { view, items, vitals }, chosen, onChoose }: Props) {
   if (!view) return <div class="regions placeholder" />;
   return (
     <section class="regions" aria-label="Regions">
-      {cards(view, nodes.value ?? [], health).map((card) => (
+      {cards(view, items ?? [], vitals).map((card) => (
         <button
           type="button"
           key={card.name}
@@ -84,7 +77,7 @@ export function Regions({ chosen, onChoose }: Props) {
           onClick={() => onChoose(chosen === card.name ? "" : card.name)}
         >
           <span class="region-name">
-            <span class={`dot ${card.bad ? "red" : "green"}`} aria-hidden="true" />
+            <span class={`dot ${card.bad ? "red" : items ? "green" : ""}`} aria-hidden="true" />
             {card.name}
           </span>
           <span class="region-lines">{card.lines.join(" · ")}</span>

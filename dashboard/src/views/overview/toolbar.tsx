@@ -1,9 +1,9 @@
 import { useEffect, useRef } from "preact/hooks";
-import type { Filter, Sort, State } from "../../live/order.ts";
+import type { Selection, Sort, State } from "../../live/overview.ts";
 import { type Choice, Segments } from "../../ui/parts.tsx";
 
-const STATES: readonly Choice<State>[] = [
-  { value: "all", label: "All" },
+const STATES: readonly Choice<State | "">[] = [
+  { value: "", label: "All" },
   { value: "waiting", label: "Waiting" },
   { value: "full", label: "Full" },
   { value: "busy", label: "In use" },
@@ -11,25 +11,23 @@ const STATES: readonly Choice<State>[] = [
 ];
 
 const SORTS: readonly Choice<Sort>[] = [
-  { value: "hottest", label: "Busiest first" },
-  { value: "waiting", label: "Most waiting" },
-  { value: "throughput", label: "Most granted" },
+  { value: "busiest", label: "Busiest first" },
+  { value: "queue_depth", label: "Most waiting" },
+  { value: "granted", label: "Most granted" },
   { value: "utilization", label: "Fullest" },
   { value: "name", label: "Name" },
 ];
 
 interface Props {
-  filter: Filter;
-  sort: Sort;
-  onFilter: (filter: Filter) => void;
-  onSort: (sort: Sort) => void;
+  selection: Selection;
+  onChange: (change: Partial<Selection>) => void;
 }
 
 function isTyping(target: EventTarget | null): boolean {
   return target instanceof HTMLElement && target.matches("input, textarea, select");
 }
 
-export function Toolbar({ filter, sort, onFilter, onSort }: Props) {
+export function Toolbar({ selection, onChange }: Props) {
   const search = useRef<HTMLInputElement>(null);
 
   useEffect(() => {
@@ -51,21 +49,24 @@ export function Toolbar({ filter, sort, onFilter, onSort }: Props) {
           type="search"
           placeholder="Search resources"
           title="Press / to search"
-          value={filter.text}
-          onInput={(event) => onFilter({ ...filter, text: event.currentTarget.value })}
+          value={selection.text}
+          onInput={(event) => onChange({ text: event.currentTarget.value })}
         />
       </label>
       <Segments
         name="state"
         label="State"
-        value={filter.state}
+        value={selection.state}
         choices={STATES}
-        onChange={(state) => onFilter({ ...filter, state })}
+        onChange={(state) => onChange({ state })}
       />
       <span class="grow" />
       <label class="sort">
         <span class="sr">Order</span>
-        <select value={sort} onChange={(event) => onSort(event.currentTarget.value as Sort)}>
+        <select
+          value={selection.sort}
+          onChange={(event) => onChange({ sort: event.currentTarget.value as Sort })}
+        >
           {SORTS.map((choice) => (
             <option key={choice.value} value={choice.value}>
               {choice.label}

@@ -14,7 +14,7 @@ import { ZoomBar } from "./zoom-bar.tsx";
 
 interface Props {
   name: string;
-  region: string | undefined;
+  region: string;
   /** The definition, if this is a budget. */
   budget: Resource | undefined;
   /** Only the long ranges include a resource that no longer exists. */
@@ -83,12 +83,28 @@ function useTimeline(history: History | null, zoom: Span | null, isLoading: bool
   return shown.current;
 }
 
+/** The time in which the sections of a page load. */
+const LOADING_MS = 5_000;
+
+/** Scrolls to an element, and again whenever the sections around it grow, until the user takes over. */
+function keepInView(element: HTMLElement | null): () => void {
+  const observer = new ResizeObserver(() => element?.scrollIntoView());
+  observer.observe(document.body);
+  const listeners = new AbortController();
+  const stop = () => {
+    observer.disconnect();
+    listeners.abort();
+  };
+  for (const type of ["wheel", "pointerdown", "keydown"]) addEventListener(type, stop, listeners);
+  setTimeout(stop, LOADING_MS);
+  return stop;
+}
+
 export function Charts({ name, region, budget, isGone }: Props) {
   const query: ChartQuery = route.value.view === "resource" ? route.value.charts : { range: "", zoom: null };
   const choices = isGone ? LONG_RANGES : RANGES;
   const range = choices.find(({ value }) => value === query.range)?.value ?? (isGone ? "24h" : "5m");
-  const reader = useHistory(name, query.zoom ?? range, region);
-  const [history, error, isUnknown] = [reader.history.value, reader.error.value, reader.unknown.value];
+  const { history, error, isUnknown } = useHistory(name, query.zoom ?? range, region);
   const isLoading = !history && !error && !isUnknown;
   const timeline = useTimeline(history, query.zoom, isLoading);
   const show = (next: ChartQuery) => {
@@ -98,12 +114,7 @@ export function Charts({ name, region, budget, isGone }: Props) {
 
   // A link with a range is a link to the charts.
   const section = useRef<HTMLElement>(null);
-  const isLinked = useRef(Boolean(query.range || query.zoom));
-  useEffect(() => {
-    if (!timeline || !isLinked.current) return;
-    isLinked.current = false;
-    section.current?.scrollIntoView();
-  }, [timeline]);
+  useEffect(() => (query.range || query.zoom ? keepInView(section.current) : undefined), []);
 
   return (
     <section ref={section} class="charts" aria-label="History" aria-busy={isLoading}>
@@ -122,7 +133,7 @@ export function Charts({ name, region, budget, isGone }: Props) {
         />
       </div>
       {error && !history && <Problem text={error} />}
-      {isUnknown && !history && (
+      {isUnknown && (
         <p class="note">
           No history in this range. It begins with the first request, and covers up to 1,000 resources and
           1,000 instances of each placement.

@@ -4,7 +4,7 @@ import { useMemo } from "preact/hooks";
 import { get, query } from "../../api/client.ts";
 import type { Resource, StatsRange, Template } from "../../api/types.ts";
 import { readDefinitions } from "../../live/budgets.ts";
-import { placements } from "../../live/cluster.ts";
+import { loadCluster, placements } from "../../live/cluster.ts";
 import { useLoaded } from "../../live/loaded.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { useRole } from "../../live/role.ts";
@@ -20,7 +20,8 @@ import { LimitList } from "./limit-list.tsx";
 import { PauseButton } from "./pause.tsx";
 
 /** Returns a placement that has history for the name, and rejects if there is none. */
-function findHistory(name: string, signal: AbortSignal): Promise<string> {
+async function findHistory(name: string, signal: AbortSignal): Promise<string> {
+  await loadCluster();
   const probe = async (region: string) => {
     const stats = await get<StatsRange>(
       `/v1/stats${query({ range: "30d", resource: name, region })}`,
@@ -37,16 +38,12 @@ function PastCharts({ name, budget }: { name: string; budget?: Resource | undefi
   return region ? <Charts name={name} region={region} budget={budget} isGone /> : null;
 }
 
-interface Props {
-  model: ResourceModel;
-  /** Called after a change or a pause, either of which creates the resource. */
-  onCreated: () => void;
-}
-
-function IdleInstance({ model, template, onCreated }: Props & { template: Template }) {
+function IdleInstance({ model, template }: { model: ResourceModel; template: Template }) {
   const { name } = model;
   const resource = useMemo(() => instanceOf(template, name), [template, name]);
   const role = useRole(resource);
+  // A change or a pause creates the resource.
+  const onCreated = () => model.refresh();
   return (
     <>
       <div class="page-head">
@@ -78,12 +75,12 @@ function IdleInstance({ model, template, onCreated }: Props & { template: Templa
   );
 }
 
-export function Missing(props: Props) {
-  const { name } = props.model;
+export function Missing({ model }: { model: ResourceModel }) {
+  const { name } = model;
   const definitions = useLoaded((signal) => readDefinitions(name, signal), [name]);
   if (definitions.loading) return <p class="note">Loading…</p>;
   const template = templateOf(name, definitions.value?.items ?? []);
-  if (template) return <IdleInstance {...props} template={template} />;
+  if (template) return <IdleInstance model={model} template={template} />;
   return (
     <>
       <div class="page-head">

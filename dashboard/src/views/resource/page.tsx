@@ -1,15 +1,13 @@
 // The page of one resource: why requests wait, its usage, its held and waiting leases, and its recent events.
 // A budget shows its spend and its rejections instead, and leases only if it has any.
 
-import { effect } from "@preact/signals";
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import type { Resource } from "../../api/types.ts";
-import { cluster, readCluster } from "../../live/cluster.ts";
 import { ResourceModel } from "../../live/resource.ts";
 import { useRole } from "../../live/role.ts";
+import { tick } from "../../live/ticker.ts";
 import { templateHref } from "../../router.ts";
 import { Denial } from "../../ui/key-button.tsx";
-import { shownLink } from "../../ui/link-badge.tsx";
 import { Problem } from "../../ui/parts.tsx";
 import { moment } from "../../words/format.ts";
 import { textOf } from "../../words/names.ts";
@@ -32,34 +30,25 @@ import { QueueList } from "./queue-list.tsx";
 import { RemoveButton } from "./remove.tsx";
 import { UseIt } from "./use-it.tsx";
 
-/** A model stops once its resource is missing or deleted. A new `generation` starts another. */
-function useModel(name: string, generation: number): ResourceModel {
-  const model = useMemo(() => new ResourceModel(name), [name, generation]);
-
-  useEffect(() => {
-    // The requests depend on whether the serving node hosts the resource's group.
-    void (cluster.value ? Promise.resolve() : readCluster()).then(() => model.start());
-    const follow = effect(() => {
-      shownLink.value = model.error.value?.missing ? null : model.link.value;
-    });
-    return () => {
-      follow();
-      model.close();
-      shownLink.value = null;
-    };
-  }, [model]);
-  return model;
+/** Ignores that a resource has appeared or gone while a dialog is open, because the dialog would close. */
+function useShown(resource: Resource | null): Resource | null {
+  const shown = useRef<Resource | null>(null);
+  const isSwap = !resource !== !shown.current;
+  if (isSwap && document.querySelector("main dialog[open]"))
+    tick.value; // Rerender to check again.
+  else shown.current = resource;
+  return shown.current;
 }
 
 export function ResourcePage({ name }: { name: string }) {
-  const [generation, setGeneration] = useState(0);
-  const model = useModel(name, generation);
-  const resource = model.resource.value;
+  const model = useMemo(() => new ResourceModel(name), [name]);
+  useEffect(() => model.start(), [model]);
+  const current = model.resource.value;
+  const resource = useShown(current);
   const error = model.error.value;
-  if (error?.missing) return <Missing model={model} onCreated={() => setGeneration(generation + 1)} />;
-  if (error && !resource) return <Problem text={`${error.text} Retrying.`} />;
-  if (!resource) return <p class="note">Loading…</p>;
-  return <Details model={model} resource={resource} />;
+  if (resource) return <Details model={model} resource={resource} />;
+  if (current || error?.missing) return <Missing model={model} />;
+  return error ? <Problem text={`${error.text} Retrying.`} /> : <p class="note">Loading…</p>;
 }
 
 function Details({ model, resource }: { model: ResourceModel; resource: Resource }) {
@@ -81,7 +70,6 @@ function Details({ model, resource }: { model: ResourceModel; resource: Resource
       <nav class="crumbs" aria-label="Breadcrumb">
         <a href="#/">Overview</a>
       </nav>
-      {model.error.value && <Problem text={`${model.error.value.text} Retrying.`} />}
       <div class="page-head">
         <h1 class="break">{textOf(resource.name)}</h1>
         <p class="facts break">
@@ -133,7 +121,7 @@ function Details({ model, resource }: { model: ResourceModel; resource: Resource
       <Accounting resource={resource} prefix={name} />
       <LaneList edit={edit} stats={snapshot?.stats} canChange={role.isOrdinary} />
       {(!isBudget || model.hasLeases.value) && <QueueList model={model} />}
-      <Charts key={model.region} name={name} region={model.region} budget={isBudget ? resource : undefined} />
+      <Charts name={name} region={resource.placement} budget={isBudget ? resource : undefined} />
       {(!isBudget || model.hasLeases.value) && (
         <>
           <Holders model={model} />

@@ -1,0 +1,123 @@
+// The loop behind every figure that a page keeps up to date.
+
+import { batch, signal } from "@preact/signals";
+import { ApiError, failureWords } from "../api/client.ts";
+import { addSource, type Freshness } from "./freshness.ts";
+
+export const POLL_MS = 2_000;
+/** A result is overdue this long after its read was due. A node waits about 2.5 s for a silent peer. */
+const OVERDUE_MS = 3_500;
+/** The delay from an event to its read, which batches bursts of events. */
+const GATHER_MS = 100;
+/** The minimum interval between reads under continuous events. */
+const BUSY_MS = 1_000;
+
+const LIVE: Freshness = { state: "live" };
+
+export interface PollError {
+  text: string;
+  missing: boolean;
+}
+
+/** Repeats a read while the tab is visible. */
+export class Poll<T> {
+  /** The last result. It is kept while reads fail, unless the node denies it or no longer has it. */
+  readonly value = signal<T | null>(null);
+  readonly error = signal<PollError | null>(null);
+
+  readonly #freshness = signal<Freshness | null>({ state: "connecting" });
+  /** Set while the poll runs. */
+  #removeSource: (() => void) | null = null;
+  #reading: AbortController | null = null;
+  #next: ReturnType<typeof setTimeout> | undefined;
+  #overdue: ReturnType<typeof setTimeout> | undefined;
+  #startedAt = 0;
+  #readAt = 0;
+  /** True if something has changed since the last read began. */
+  #isOutdated = false;
+
+  /** `interval` returns the pause after a result, or null if that result is final. */
+  constructor(
+    private readonly read: (signal: AbortSignal) => Promise<T>,
+    private readonly interval: (value: T | null) => number | null = () => POLL_MS,
+  ) {}
+
+  start(): void {
+    this.#removeSource = addSource(this.#freshness);
+    document.addEventListener("visibilitychange", this.now);
+    this.now();
+  }
+
+  stop(): void {
+    this.#removeSource?.();
+    this.#removeSource = null;
+    document.removeEventListener("visibilitychange", this.now);
+    this.#reading?.abort();
+    clearTimeout(this.#next);
+    clearTimeout(this.#overdue);
+  }
+
+  /** Reads at once, in place of a read that is under way. */
+  readonly now = (): void => {
+    if (this.#removeSource && !document.hidden) void this.#round();
+  };
+
+  /** Reads soon, after an event. */
+  soon(): void {
+    if (!this.#isOutdated && !this.#reading) this.#schedule(this.#untilSoon());
+    this.#isOutdated = true;
+  }
+
+  #untilSoon(): number {
+    return Math.max(GATHER_MS, this.#startedAt + BUSY_MS - Date.now());
+  }
+
+  #schedule(ms: number): void {
+    clearTimeout(this.#next);
+    this.#next = setTimeout(this.now, ms);
+  }
+
+  async #round(): Promise<void> {
+    clearTimeout(this.#next);
+    this.#reading?.abort();
+    const reading = new AbortController();
+    this.#reading = reading;
+    this.#startedAt = Date.now();
+    this.#isOutdated = false;
+    const take = await this.read(reading.signal).then(
+      (value) => () => this.#succeed(value),
+      (failure) => () => this.#fail(failure),
+    );
+    if (reading.signal.aborted) return;
+    this.#reading = null;
+    batch(take);
+    const pause = this.#isOutdated ? this.#untilSoon() : this.interval(this.value.peek());
+    if (pause !== null) this.#schedule(pause);
+  }
+
+  #succeed(value: T): void {
+    this.value.value = value;
+    this.error.value = null;
+    this.#freshness.value = LIVE;
+    this.#readAt = Date.now();
+    clearTimeout(this.#overdue);
+    const pause = this.interval(value);
+    if (pause === null) return;
+    this.#overdue = setTimeout(() => this.#age("The node has not responded yet."), pause + OVERDUE_MS);
+  }
+
+  #fail(failure: unknown): void {
+    const status = failure instanceof ApiError ? failure.status : 0;
+    const text = failureWords(failure);
+    this.error.value = { text, missing: status === 404 };
+    if (status === 403 || status === 404) this.value.value = null;
+    this.#age(text);
+  }
+
+  #age(why: string): void {
+    const before = this.#freshness.peek();
+    const since = before?.state === "old" ? before.since : Date.now();
+    this.#freshness.value =
+      this.value.peek() === null ? null : { state: "old", readAt: this.#readAt, since, why };
+  }
+}
