@@ -363,3 +363,28 @@ test("a removal names its usage for a paused member of a plan, and for a lane", 
   await askedAbout(page, "Apply", "lanes.web.max.monthly=1", "Discard the usage");
   await expect(page.locator(".done")).toContainText("took effect");
 });
+
+test("an edit that is being checked cannot be cancelled, and reports its result on another page", async ({
+  page,
+  worker,
+  home,
+}) => {
+  await worker.put("q", slots(1));
+  let release = () => {};
+  const released = new Promise<void>((resolve) => {
+    release = resolve;
+  });
+  await page.route(/dry_run=true/, (route) => released.then(() => route.continue()));
+  await page.goto(resourceUrl(home, "q"));
+  await button(page, "Edit").click();
+  await page.getByLabel("At once").fill("2");
+  await button(page, "Apply").click();
+  await expect(button(page, "Cancel")).toBeDisabled();
+  await expect(page.getByText("can no longer be cancelled")).toBeInViewport();
+  await page.goto(`${home}/#/templates`);
+  await expect(page.locator("h1")).toHaveText("Templates");
+  await worker.put("q", slots(3));
+  release();
+  await expect(page.locator(".done")).toContainText("The change that you sent earlier has failed");
+  expect(await worker.get("/v1/resources/q")).toMatchObject({ limits: slots(3) });
+});

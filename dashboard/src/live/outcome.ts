@@ -33,7 +33,7 @@ export function lossOf(failure: unknown): string {
 }
 
 /** Asks the user for their consent to a loss, and throws if they decline. */
-export async function confirmDiscard(detail: string): Promise<void> {
+async function confirmDiscard(detail: string): Promise<void> {
   const isConfirmed = await new Promise<boolean>((answer) => {
     discardPrompt.value = { detail, answer };
   });
@@ -54,8 +54,6 @@ async function withConsent<T>(send: (discardsUsage: boolean) => Promise<T>): Pro
 
 export interface Report<T> {
   message: string | ((result: T) => string);
-  /** A warning to show in addition to the server's. */
-  warning?: string | undefined;
   /** The page to open afterwards. */
   href?: string;
 }
@@ -66,8 +64,8 @@ interface Write<T> extends Report<T> {
   parameters?: Record<string, string>;
   /** The version that the resource must have, or 0 if it must not exist. */
   version?: number;
-  /** True if the user has consented to the loss of usage already. */
-  discardsUsage?: boolean;
+  /** Runs first. It throws to stop the write, or returns a loss that the server would not report. */
+  check?: () => Promise<string | undefined>;
 }
 
 /** Returns the headers that require a version, or with 0 that the name does not exist. */
@@ -83,7 +81,7 @@ const currentPage = () => pageOf(parseRoute(location.hash));
  * left the page meanwhile, they stay where they are, and get the result or the error there.
  */
 export async function write<T>(path: string, request: Write<T>): Promise<void> {
-  const { method, body, parameters, version, discardsUsage, message, warning, href } = request;
+  const { method, body, parameters, version, check, message, href } = request;
   const page = currentPage();
   let hasLeft = false;
   const watch = () => {
@@ -97,15 +95,16 @@ export async function write<T>(path: string, request: Write<T>): Promise<void> {
   outcome.value = null;
   addEventListener("hashchange", watch);
   try {
+    const loss = await check?.();
+    if (loss) await confirmDiscard(loss);
     const result = await withConsent((isConfirmed) =>
       call<T & ({ warnings?: string[] } | undefined)>(
-        path + query({ ...parameters, discard_usage: isConfirmed || discardsUsage ? "true" : "" }),
+        path + query({ ...parameters, discard_usage: isConfirmed || loss ? "true" : "" }),
         { method, body, headers: { ...conditionOf(version), "Idempotency-Key": idempotencyKey() } },
       ),
     );
     if (href && !hasLeft) location.hash = href;
-    const warnings = [...(warning ? [warning] : []), ...(result?.warnings ?? [])];
-    show(typeof message === "string" ? message : message(result), warnings);
+    show(typeof message === "string" ? message : message(result), result?.warnings ?? []);
   } catch (failure) {
     if (hasLeft) show("The change that you sent earlier has failed.", [failureWords(failure)]);
     throw failure;

@@ -9,7 +9,7 @@ import { withCurrency } from "../words/money.ts";
 import { hasPrefix, startOf } from "../words/role.ts";
 import { readDefinitions } from "./budgets.ts";
 import { useLoaded } from "./loaded.ts";
-import { conditionOf, confirmDiscard, lossOf, type Report, write } from "./outcome.ts";
+import { conditionOf, lossOf, type Report, write } from "./outcome.ts";
 
 /** The pause in typing after which a dry run starts. */
 const TYPING_MS = 250;
@@ -31,6 +31,10 @@ export interface Review {
   error?: string;
   /** True if the reason is another version, or an existing name. */
   isConflict?: boolean;
+}
+
+export function isConflict(failure: unknown): boolean {
+  return failure instanceof ApiError && failure.status === 412;
 }
 
 function requestOf({ body, base }: Change) {
@@ -94,8 +98,7 @@ export async function review(change: Change, signal = new AbortController().sign
       error: `The budget ${entryText(missing)} does not exist in the placement ${result.placement}. Check its spelling, or create it first.`,
     };
   } catch (failure) {
-    if (failure instanceof ApiError)
-      return { error: failureWords(failure), isConflict: failure.status === 412 };
+    if (failure instanceof ApiError) return { error: failureWords(failure), isConflict: isConflict(failure) };
     return { error: "The node did not respond, so the change could not be checked. Nothing was changed." };
   }
 }
@@ -119,15 +122,17 @@ export function useReview(change: Change | null, delayMs = TYPING_MS): Review | 
 
 /** Reviews a change again and saves it, with the user's consent to any loss. Returns the reason for a failure. */
 async function send(change: Change, report: Report<Resource>): Promise<Review | null> {
-  const found = await review(change);
-  if (found.error) return found;
+  let found: Review = {};
+  const check = async () => {
+    found = await review(change);
+    if (found.error) throw new Error(found.error);
+    return found.loss;
+  };
   try {
-    if (found.loss) await confirmDiscard(found.loss);
-    await write(change.path, { ...requestOf(change), ...report, discardsUsage: Boolean(found.loss) });
+    await write(change.path, { ...requestOf(change), ...report, check });
     return null;
   } catch (failure) {
-    const isConflict = failure instanceof ApiError && failure.status === 412;
-    return { ...found, error: failureWords(failure), isConflict };
+    return { isConflict: isConflict(failure), ...found, error: failureWords(failure) };
   }
 }
 

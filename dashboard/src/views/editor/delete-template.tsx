@@ -5,6 +5,7 @@ import { ApiError, templatePath } from "../../api/client.ts";
 import type { Template } from "../../api/types.ts";
 import { denialOf } from "../../live/key.ts";
 import { write } from "../../live/outcome.ts";
+import { isConflict } from "../../live/review.ts";
 import type { LoadedRole } from "../../live/role.ts";
 import { Confirm } from "../../ui/dialog.tsx";
 import { disabledBy } from "../../ui/parts.tsx";
@@ -43,8 +44,7 @@ function DeleteDialog({ template, role, onClose }: Props & { onClose: () => void
       });
     } catch (failure) {
       if (!(failure instanceof ApiError)) throw failure;
-      if (failure.status === 412)
-        throw new Error(`${name} was changed in the meantime. Go back, and check it.`);
+      if (isConflict(failure)) throw new Error(`${name} was changed in the meantime. Go back, and check it.`);
       if (failure.problem.code !== "template-in-use") throw failure;
       setHasLeases(true);
       throw new Error("Nothing was deleted, because its instances have leases. Deleting it ends them.");

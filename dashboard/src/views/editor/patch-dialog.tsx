@@ -86,7 +86,7 @@ export function PatchDialog(props: Props) {
 
   const idle = change || isPending ? "" : patch ? "No changes yet." : "Correct the marked fields.";
   return (
-    <Dialog title={title} onClose={onClose} wide>
+    <Dialog title={title} onClose={onClose} busy={busy} wide>
       <form class="edit" onSubmit={apply}>
         {note && <p class="muted">{note}</p>}
         {children}
@@ -118,7 +118,7 @@ export function PatchDialog(props: Props) {
             <button type="button" class="button" onClick={onClose}>
               Cancel
             </button>
-            <button type="submit" class="button primary" disabled={!change || busy}>
+            <button type="submit" class="button primary" disabled={!change}>
               Apply
             </button>
           </div>

@@ -31,8 +31,8 @@ function ReturnDialog({ resource, template, stats, onDone, onClose }: Props & { 
   const shown = later ?? first;
   const linesOf = (of: Review | null) => of?.result && changeLines(base, of.result, null).join();
 
-  const remove = async () => {
-    // The override's version does not cover the template's values of the fields that it overrides.
+  // The override's version does not cover the template's values of the fields that it overrides.
+  const check = async () => {
     const now = await review(change);
     if (now.isConflict)
       throw new Error(`${textOf(base.name)} was changed in the meantime. Go back, and check it.`);
@@ -40,8 +40,11 @@ function ReturnDialog({ resource, template, stats, onDone, onClose }: Props & { 
     setLater(now);
     if (linesOf(now) !== linesOf(shown))
       throw new Error("The template was changed in the meantime. Check the preview, and try again.");
+    return now.loss;
+  };
+  const remove = async () => {
     const message = `${textOf(base.name)} follows the template ${textOf(template)} again.`;
-    await write(path, { method: "DELETE", version: base.version, message });
+    await write(path, { method: "DELETE", version: base.version, message, check });
     onDone();
   };
 
