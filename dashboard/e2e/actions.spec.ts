@@ -134,7 +134,7 @@ test("Delete names what it ends, and spares a definition that has changed", asyn
   await live(page);
   await button(page, "Delete").click();
   await expect(page.getByRole("dialog")).toContainText(
-    /2 waiting requests.*1 held lease.*tpm is discarded: 70/,
+    /2 waiting requests.*1 held lease.*tpm will be discarded: 70/,
   );
   await worker.put("busy", { ...limits, ...perMinute("rpm", 99) });
   await expect(page.locator(".limits")).toContainText("rpm");

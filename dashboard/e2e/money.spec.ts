@@ -112,3 +112,25 @@ test("every paused instance can be listed", async ({ page, worker, home }) => {
   await expect(list).toContainText("101 to 132 of 132");
   await expect(list.getByRole("button", { name: "Next" })).toBeDisabled();
 });
+
+test("a long queue has pages", async ({ page, worker, home }) => {
+  await worker.put("long", slots(1));
+  await Promise.all(Array.from({ length: 104 }, () => worker.acquire("long")));
+  await page.goto(resourceUrl(home, "long"));
+  const places = page.getByRole("region", { name: "Waiting leases" }).locator('[data-label="#"]');
+  await button(page, "Next").click();
+  await expect(places).toHaveText(["101", "102", "103"]);
+  await button(page, "Previous").click();
+  await expect(places.first()).toHaveText("1");
+});
+
+test("an idle tenant's page links to its earlier usage", async ({ page, worker, home }) => {
+  const lane = crypto.randomUUID();
+  const prefix = await seedModels(worker, { budgets: [] });
+  await spend(worker, `${prefix}a`, lane, "other");
+  await worker.put(`${prefix}a`, MODEL_LIMITS, { budgets: ["tenant:{lane}"] });
+  await page.goto(resourceUrl(home, `tenant:${lane}`));
+  await expect(page.getByRole("link", { name: "usage since last month" })).toHaveAttribute("href", /lane=/);
+  await page.getByRole("link", { name: "usage since last month" }).click();
+  await expect(page.locator('[data-total="spend"]')).toHaveText("3.50");
+});

@@ -11,15 +11,17 @@ import { addSource, type Freshness } from "./freshness.ts";
 import { Poll } from "./poll.ts";
 import { changed } from "./ticker.ts";
 
-/** The number of leases that a list shows initially. */
+/** The number of leases on a page of a list. */
 export const LISTED = 100;
-/** The maximum page size of a list. */
+/** The maximum page size of a list, which a search uses. */
 export const LISTED_MOST = 1_000;
 
 export interface Snapshot {
   stats: ResourceStats;
   waiting: Page<Lease>;
   held: Page<Lease>;
+  /** False if `waiting` is a later page of the queue. */
+  isQueueHead: boolean;
   /** The time of the read by the browser's clock. Countdowns start from it. */
   readAt: number;
 }
@@ -36,6 +38,8 @@ export class ResourceModel {
   readonly hasLeases = signal(false);
   /** The number of leases to load for each list. */
   readonly limits = { waiting: LISTED, held: LISTED };
+  /** The cursors that led to the page of each list. */
+  readonly cursors = signal<Record<"waiting" | "held", string[]>>({ waiting: [], held: [] });
   decisions = new Decisions();
 
   #stream: { placement: string; close: () => void } | null = null;
@@ -109,8 +113,11 @@ export class ResourceModel {
 
   async #read(signal: AbortSignal): Promise<Resource> {
     const read = <T>(rest: string) => get<T>(resourcePath(this.name, rest), signal);
+    const cursors = this.cursors.peek();
     const list = (state: "waiting" | "held") =>
-      read<Page<Lease>>(`/leases${query({ state, limit: this.limits[state] })}`);
+      read<Page<Lease>>(
+        `/leases${query({ state, limit: this.limits[state], cursor: cursors[state].at(-1) })}`,
+      );
     // Only this read fails without a majority. The others would return the node's last state.
     const resource = await read<Resource>("");
     const [stats, waiting, held] = await Promise.all([
@@ -119,7 +126,13 @@ export class ResourceModel {
       list("held"),
     ]);
     batch(() => {
-      this.snapshot.value = { stats, waiting, held, readAt: Date.now() };
+      this.snapshot.value = {
+        stats,
+        waiting,
+        held,
+        isQueueHead: cursors.waiting.length === 0,
+        readAt: Date.now(),
+      };
       if (stats.held || stats.queue_depth || stats.throughput.granted_per_s) this.hasLeases.value = true;
     });
     changed();
@@ -133,6 +146,12 @@ export class ResourceModel {
     const before = this.limits[state];
     this.limits[state] = Math.min(LISTED_MOST, count);
     if (this.limits[state] > before) this.#poll.now();
+  }
+
+  /** Shows another page of a list. */
+  turnPage(state: "waiting" | "held", cursors: string[]): void {
+    this.cursors.value = { ...this.cursors.value, [state]: cursors };
+    this.#poll.now();
   }
 
   /** Reads the definition and the usage again, after a change. */

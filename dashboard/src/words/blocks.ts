@@ -240,13 +240,14 @@ export function whyDeferred(lease: Lease): Sentence {
 }
 
 /** Explains why a lease waits. `queue` is the loaded part of the queue, in order. */
-export function whyWaiting(lease: Lease, queue: Lease[], head: Head | null | undefined): Sentence {
+export function whyWaiting(lease: Lease, queue: Lease[] | null, head: Head | null | undefined): Sentence {
   const causes = lease.blocked_by ?? [];
   if (causes.some((cause) => cause.startsWith(PAUSE))) return ["waits for the pause to end"];
   if (lease.id !== head?.id && ceilingsOf(lease).length > 0)
     return ["waits for ", ...names(ceilingsOf(lease))];
   if (causes.includes(DEFERRED)) return ["behind a late grant"];
-  const place = position(lease, queue, head);
+  // Without the start of the queue, the leases ahead are unknown.
+  const place = queue ? position(lease, queue, head) : ["waits for its turn"];
   return causes.includes(RESERVED) ? [...place, "; other lanes reserve what is left"] : place;
 }
 

@@ -35,7 +35,7 @@ export function Blocking({ model, resource }: Props) {
   const stats = { ...snapshot.stats, head: later ?? null };
   const sentences = [
     ...blocking(stats, resource.limits, resource.lanes),
-    ...cappedLanes(snapshot.waiting.items, head),
+    ...cappedLanes(snapshot.isQueueHead ? snapshot.waiting.items : [], head),
   ];
   const hasLanes = Object.values(stats.lanes ?? {}).filter((lane) => lane.queue_depth > 0).length > 1;
   const last = snapshot.waiting.next_cursor ? undefined : snapshot.waiting.items.at(-1);

@@ -9,7 +9,7 @@ import { disabledBy, Empty, Words } from "../../ui/parts.tsx";
 import { whyDeferred } from "../../words/blocks.ts";
 import { age, clockTime, count, duration, load } from "../../words/format.ts";
 import { LeaseCell } from "./lease-cell.tsx";
-import { type Column, LeaseTable, More } from "./lease-table.tsx";
+import { type Column, LeasePager, LeaseTable } from "./lease-table.tsx";
 
 const COLUMNS: Column[] = [
   { label: "Lease" },
@@ -34,7 +34,7 @@ export function Holders({ model }: { model: ResourceModel }) {
         <h2>Held</h2>
         <span class="muted num">{count(snapshot?.stats.held)}</span>
       </div>
-      {snapshot && held.length === 0 ? (
+      {snapshot?.stats.held === 0 && held.length === 0 ? (
         <Empty title="No leases are held">
           <p>A lease is held from its grant until it is released or expires.</p>
         </Empty>
@@ -84,7 +84,7 @@ export function Holders({ model }: { model: ResourceModel }) {
           )}
         />
       )}
-      {snapshot?.held.next_cursor && <More model={model} of="held" />}
+      <LeasePager model={model} of="held" />
       {ending && (
         <Confirm
           title="Revoke this held lease?"

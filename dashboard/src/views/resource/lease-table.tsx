@@ -3,9 +3,9 @@
 import type { ComponentChildren } from "preact";
 import { useRef } from "preact/hooks";
 import type { Lease } from "../../api/types.ts";
-import { LISTED_MOST, type ResourceModel } from "../../live/resource.ts";
+import type { ResourceModel } from "../../live/resource.ts";
+import { Pager } from "../../ui/pager.tsx";
 import { useBoxRange, useMedia } from "../../ui/virtual.ts";
-import { count } from "../../words/format.ts";
 
 /** Must match the style sheet. */
 const ROW = 32;
@@ -75,13 +75,12 @@ export function LeaseTable({ label, columns, leases, cells }: Props) {
   );
 }
 
-/** The control that loads more of a list, up to the dashboard's maximum. */
-export function More({ model, of }: { model: ResourceModel; of: "waiting" | "held" }) {
-  const shown = model.limits[of];
-  if (shown >= LISTED_MOST) return <p class="note">The first {count(shown)} are shown.</p>;
+export function LeasePager({ model, of }: { model: ResourceModel; of: "waiting" | "held" }) {
   return (
-    <button type="button" class="button small" onClick={() => model.list(of, shown + 200)}>
-      Show more
-    </button>
+    <Pager
+      cursors={model.cursors.value[of]}
+      next={model.snapshot.value?.[of].next_cursor ?? null}
+      onChange={(cursors) => model.turnPage(of, cursors)}
+    />
   );
 }

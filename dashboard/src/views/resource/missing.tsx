@@ -8,11 +8,13 @@ import { loadCluster, placements } from "../../live/cluster.ts";
 import { useLoaded } from "../../live/loaded.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { useRole } from "../../live/role.ts";
-import { templateHref } from "../../router.ts";
+import { templateHref, usageHref } from "../../router.ts";
 import { Denial } from "../../ui/key-button.tsx";
 import { Empty, Problem } from "../../ui/parts.tsx";
+import { monthOf } from "../../words/days.ts";
 import { textOf } from "../../words/names.ts";
 import { instanceOf, templateOf } from "../../words/role.ts";
+import { selectorsOf } from "../../words/spending.ts";
 import { resourceEdit } from "../editor/patch-dialog.tsx";
 import { Charts } from "./charts.tsx";
 import { EditButtons } from "./edit-buttons.tsx";
@@ -42,15 +44,20 @@ function IdleInstance({ model, template }: { model: ResourceModel; template: Tem
   const { name } = model;
   const resource = useMemo(() => instanceOf(template, name), [template, name]);
   const role = useRole(resource);
-  // A change or a pause creates the resource.
+  // A change creates the resource.
   const onCreated = () => model.refresh();
+  // A budget has no rows of its own.
+  const [selector] = role.isBudget
+    ? role.sources.flatMap((source) => selectorsOf(source, name))
+    : [{ prefix: name }];
+  const days = { from: monthOf(Date.now(), -1).from, to: monthOf(Date.now()).to };
   return (
     <>
       <div class="page-head">
         <h1 class="break">{textOf(name)}</h1>
         <div class="head-actions">
           <EditButtons edit={resourceEdit(resource, onCreated)} role={role} stats={null}>
-            <PauseButton model={model} isBudget={role.isBudget} onDone={onCreated} />
+            <PauseButton model={model} isBudget={role.isBudget} />
           </EditButtons>
         </div>
         <Denial of={resource} />
@@ -67,6 +74,11 @@ function IdleInstance({ model, template }: { model: ResourceModel; template: Tem
             This name has no current usage. If you expected some, check its spelling: names are
             case-sensitive.
           </p>
+          {selector && (
+            <p>
+              See its <a href={usageHref({ ...selector, ...days })}>usage since last month</a>.
+            </p>
+          )}
         </section>
         <LimitList resource={resource} isBudget={role.isBudget} />
       </div>

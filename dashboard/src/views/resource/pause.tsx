@@ -20,13 +20,12 @@ const DURATIONS = [
 interface Props {
   model: ResourceModel;
   isBudget: boolean;
-  onDone?: (() => void) | undefined;
 }
 
-function PauseDialog({ model, isBudget, onDone, onClose }: Props & { onClose: () => void }) {
+function PauseDialog({ model, isBudget, onClose }: Props & { onClose: () => void }) {
   const [forMs, setForMs] = useState("");
   const [reason, setReason] = useState("");
-  const run = () => pause(model, Number(forMs) || undefined, reason.trim() || undefined).then(onDone);
+  const run = () => pause(model, Number(forMs) || undefined, reason.trim() || undefined);
   return (
     <Confirm
       title={`Pause ${textOf(model.name)}?`}
@@ -61,7 +60,7 @@ function PauseDialog({ model, isBudget, onDone, onClose }: Props & { onClose: ()
 /** Ignores the second click of a double click, which would hit the button that has replaced the first one. */
 const once = (action: () => void) => (event: MouseEvent) => event.detail < 2 && action();
 
-export function PauseButton({ model, isBudget, onDone }: Props) {
+export function PauseButton({ model, isBudget }: Props) {
   const [asking, setAsking] = useState(false);
   const [isResuming, setResuming] = useState(false);
   const [error, setError] = useState("");
@@ -73,7 +72,6 @@ export function PauseButton({ model, isBudget, onDone }: Props) {
     setError("");
     setResuming(true);
     resume(model, paused)
-      .then(onDone)
       .catch((failure: unknown) => setError(failureWords(failure)))
       .finally(() => setResuming(false));
   };
@@ -99,9 +97,7 @@ export function PauseButton({ model, isBudget, onDone }: Props) {
           Pause
         </button>
       )}
-      {asking && (
-        <PauseDialog model={model} isBudget={isBudget} onDone={onDone} onClose={() => setAsking(false)} />
-      )}
+      {asking && <PauseDialog model={model} isBudget={isBudget} onClose={() => setAsking(false)} />}
     </>
   );
 }

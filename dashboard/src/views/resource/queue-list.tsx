@@ -11,7 +11,7 @@ import { disabledBy, Empty, Words } from "../../ui/parts.tsx";
 import { turn, whyWaiting } from "../../words/blocks.ts";
 import { age, count, load, shortId } from "../../words/format.ts";
 import { LeaseCell, tagsOf } from "./lease-cell.tsx";
-import { type Column, LeaseTable, More } from "./lease-table.tsx";
+import { type Column, LeasePager, LeaseTable } from "./lease-table.tsx";
 
 const COLUMNS: Column[] = [
   { label: "#", right: true },
@@ -64,7 +64,7 @@ export function QueueList({ model }: { model: ResourceModel }) {
           </label>
         )}
       </div>
-      {snapshot && queue.length === 0 ? (
+      {snapshot?.stats.queue_depth === 0 && queue.length === 0 ? (
         <Empty title="The queue is empty">
           <p>
             Requests that exceed a limit wait here if they set a maximum wait (<code>wait_ms</code>).
@@ -84,7 +84,7 @@ export function QueueList({ model }: { model: ResourceModel }) {
                   {count(lease.position)}
                 </td>
                 <LeaseCell lease={lease}>
-                  <Words of={whyWaiting(lease, queue, head)} />
+                  <Words of={whyWaiting(lease, snapshot?.isQueueHead ? queue : null, head)} />
                   {left && `, ${left} to go`}
                 </LeaseCell>
                 <td class="right num" data-label="Load">
@@ -112,7 +112,10 @@ export function QueueList({ model }: { model: ResourceModel }) {
           }}
         />
       )}
-      {snapshot?.waiting.next_cursor && <More model={model} of="waiting" />}
+      {text && snapshot && (snapshot.waiting.next_cursor || !snapshot.isQueueHead) && (
+        <p class="note">The search covers only the {count(queue.length)} waiters of this page.</p>
+      )}
+      <LeasePager model={model} of="waiting" />
       {ending && (
         <Confirm
           title="Cancel this waiting lease?"

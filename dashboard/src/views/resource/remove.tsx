@@ -22,12 +22,11 @@ interface Props {
 function lossesOf({ limits }: Resource, stats: ResourceStats): string[] {
   const usage = Object.entries(limits).map(([name, limit]) => {
     const used = limit.kind === "rate" && stats.limits[name]?.used;
-    return used && `The usage of ${name} is discarded: ${unitsOf(name, limit)(used)}.`;
+    return used && `The usage of ${name} will be discarded: ${unitsOf(name, limit)(used)}.`;
   });
   return [
-    stats.queue_depth &&
-      `${plural(stats.queue_depth, "waiting request is", "waiting requests are")} rejected.`,
-    stats.held && `${plural(stats.held, "held lease ends", "held leases end")}, but the work may continue.`,
+    stats.queue_depth && `${plural(stats.queue_depth, "waiting request")} will be rejected.`,
+    stats.held && `${plural(stats.held, "held lease")} will end, but the work may continue.`,
     ...usage,
   ].filter((loss) => typeof loss === "string");
 }
