@@ -144,21 +144,23 @@ test("a late 401 from before the key was entered does not reopen the dialog", as
   try {
     const [node] = cluster.nodes as [Node];
     const [key] = await node.says(/rq_[\w-]+/);
-    // Hold back one request without a key, while the event stream's 401 opens the dialog.
+    // Hold back one request without a key, while another page's 401 opens the dialog.
     let requests = 0;
     const held = new Promise<Route>(
       (hold) =>
         void page.route("**/v1/cluster", (route) => (++requests === 1 ? hold(route) : route.continue())),
     );
-    await page.goto(cluster.page(node));
+    await page.goto(`${cluster.page(node)}/#/new`);
+    const request = (await held).request();
+    await page.getByRole("link", { name: "Overview", exact: true }).click();
     await page.getByRole("textbox", { name: "Key" }).fill(key);
     await page.getByRole("button", { name: "Use this key" }).click();
     await live(page);
 
-    const [late] = await Promise.all([page.waitForResponse("**/v1/cluster"), (await held).continue()]);
-    expect(late.status()).toBe(401);
-    // The cluster's name comes from the retry, which follows the late response.
-    await expect(page.locator(".cluster-name")).toBeVisible();
+    const [late] = await Promise.all([request.response(), (await held).continue()]);
+    expect(late?.status()).toBe(401);
+    // The next poll follows the late response, and still has the key.
+    expect((await page.waitForResponse("**/v1/cluster")).status()).toBe(200);
     expect(await page.locator("dialog, .banner").count()).toBe(0);
   } finally {
     await cluster.end();
