@@ -144,7 +144,7 @@ test("a late 401 from before the key was entered does not reopen the dialog", as
   try {
     const [node] = cluster.nodes as [Node];
     const [key] = await node.says(/rq_[\w-]+/);
-    // Hold back one request without a key, while another page's 401 opens the dialog.
+    // Hold back one request without a key, while another one's 401 opens the dialog.
     let requests = 0;
     const held = new Promise<Route>(
       (hold) =>
@@ -152,9 +152,9 @@ test("a late 401 from before the key was entered does not reopen the dialog", as
     );
     await page.goto(`${cluster.page(node)}/#/new`);
     const request = (await held).request();
-    await page.getByRole("link", { name: "Overview", exact: true }).click();
     await page.getByRole("textbox", { name: "Key" }).fill(key);
     await page.getByRole("button", { name: "Use this key" }).click();
+    await page.getByRole("link", { name: "Overview", exact: true }).click();
     await live(page);
 
     const [late] = await Promise.all([request.response(), (await held).continue()]);
