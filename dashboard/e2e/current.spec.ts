@@ -116,7 +116,7 @@ test("every page of a frozen node is marked as old, until the node runs again", 
       pages.push(page);
     }
     node.process.kill("SIGSTOP");
-    // The next read is due within 2 s, and overdue 3.5 s later.
+    // The next read is due within 2 s, and overdue 3 s later. Four pages need time to paint.
     await Promise.all(
       pages.map((page) => expect(page.locator("main")).toHaveClass("stale", { timeout: 7_000 })),
     );

@@ -7,6 +7,9 @@ import type { ClusterView, HealthView, NodeHealth, NodeItem, Notice } from "../a
 import type { Target } from "../words/snippets.ts";
 import { usePath, usePolled } from "./polled.ts";
 
+/** The node asks every other node for its report. */
+const NODES_POLL_MS = 3_000;
+
 /** The last view that any page has read. Use it for names, and `useHealth` for states. */
 export const cluster = signal<ClusterView | null>(null);
 
@@ -32,7 +35,7 @@ export interface Health {
 /** Polls everything that a page shows about health. A silent node delays only `items`. */
 export function useHealth(): Health {
   const { value: view, error } = usePolled(readView, []);
-  const nodes = usePath<{ items: NodeItem[] }>("/v1/cluster/nodes").value;
+  const nodes = usePath<{ items: NodeItem[] }>("/v1/cluster/nodes", NODES_POLL_MS).value;
   const health = usePath<HealthView>("/v1/cluster/health").value;
   const items = nodes?.items ?? null;
   return { view, error: error?.text, items, vitals: health?.items ?? [], notices: health?.notices ?? [] };

@@ -5,7 +5,6 @@ import type { Overview } from "../api/types.ts";
 import { searchedName } from "../words/names.ts";
 import { type Polled, usePath } from "./polled.ts";
 
-const POLL_MS = 1_000;
 const PAGE = 50;
 
 export type Sort = "busiest" | "queue_depth" | "granted" | "utilization" | "name";
@@ -25,5 +24,5 @@ export interface Selection {
 export function useOverview({ text, region, state, sort, cursors }: Selection): Polled<Overview> {
   const search = searchedName(text.trim());
   const parameters = { region, search, state, sort, limit: PAGE, cursor: cursors.at(-1) };
-  return usePath(`/v1/overview${query(parameters)}`, POLL_MS);
+  return usePath(`/v1/overview${query(parameters)}`);
 }

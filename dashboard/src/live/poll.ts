@@ -6,7 +6,9 @@ import { addSource, type Freshness } from "./freshness.ts";
 
 export const POLL_MS = 2_000;
 /** A result is overdue this long after its read was due. A node waits about 2.5 s for a silent peer. */
-const OVERDUE_MS = 3_500;
+const OVERDUE_MS = 3_000;
+/** Reads are due this long after a multiple of their interval, when the node has sampled the last second. */
+const PHASE_MS = 500;
 /** The delay from an event to its read, which batches bursts of events. */
 const GATHER_MS = 100;
 /** The minimum interval between reads under continuous events. */
@@ -36,7 +38,7 @@ export class Poll<T> {
   /** True if something has changed since the last read began. */
   #isOutdated = false;
 
-  /** `interval` returns the pause after a result, or null if that result is final. */
+  /** `interval` returns the time between reads, or null after a final result. */
   constructor(
     private readonly read: (signal: AbortSignal) => Promise<T>,
     private readonly interval: (value: T | null) => number | null = () => POLL_MS,
@@ -91,8 +93,10 @@ export class Poll<T> {
     if (reading.signal.aborted) return;
     this.#reading = null;
     batch(take);
-    const pause = this.#isOutdated ? this.#untilSoon() : this.interval(this.value.peek());
-    if (pause !== null) this.#schedule(pause);
+    const every = this.interval(this.value.peek());
+    if (this.#isOutdated) this.#schedule(this.#untilSoon());
+    // All polls and tabs read at the same moments, so that their figures agree.
+    else if (every !== null) this.#schedule(every - ((Date.now() - PHASE_MS) % every));
   }
 
   #succeed(value: T): void {
@@ -101,9 +105,9 @@ export class Poll<T> {
     this.#freshness.value = LIVE;
     this.#readAt = Date.now();
     clearTimeout(this.#overdue);
-    const pause = this.interval(value);
-    if (pause === null) return;
-    this.#overdue = setTimeout(() => this.#age("The node has not responded yet."), pause + OVERDUE_MS);
+    const every = this.interval(value);
+    if (every === null) return;
+    this.#overdue = setTimeout(() => this.#age("The node has not responded yet."), every + OVERDUE_MS);
   }
 
   #fail(failure: unknown): void {

@@ -1,4 +1,4 @@
-// Keeps a list usable while its rows change places every second.
+// Keeps a list usable while its rows change places.
 
 import type { RefObject } from "preact";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
