@@ -38,16 +38,17 @@ test("three regions share a budget: its row, its usage, its rejections and overd
       on.getByRole("region", { name: "Budget", exact: true }).locator(`[data-figure="${name}"]`);
 
     await test.step("the overview lists each rejecting budget once, as global", async () => {
+      const rejecting = "global · regional copies · rejected requests as a budget";
       await page.goto(cluster.page(euNode));
       await live(page);
       await expect(row(page, "us-model")).toBeVisible();
       await spend(eu, "eu-model", "acme", "acme");
       await reject(eu, "eu-model", "acme");
-      await expect(row(page, "tenant:acme")).toContainText("global · rejected requests to eu-model");
-      // The serving node has no events of this tenant.
+      await expect(row(page, "eu-model")).toContainText("rejected by tenant:acme");
+      await expect(row(page, "tenant:acme")).toContainText(rejecting);
       await spend(us, "us-model", "globex", "globex");
       await reject(us, "us-model", "globex");
-      await expect(row(page, "tenant:globex")).toContainText("global · rejected requests as a budget");
+      await expect(row(page, "tenant:globex")).toContainText(rejecting);
       await expect(page.locator("[data-resource]")).toHaveCount(4);
       await reject(us, "us-model", "acme");
     });

@@ -80,7 +80,7 @@ test("rejections count only for the time that was recorded", { tag: "@release" }
     // These rejections earn the tenant a series, which begins after them.
     const rejectedAt = Date.now();
     const reject = () => expect(worker.acquire("model", { lane, load: 1_000 })).rejects.toThrow("Budget");
-    await Promise.all(Array.from({ length: 7 }, reject));
+    for (let i = 0; i < 7; i++) await reject();
     await expect(figure).toHaveText(/^Rejected since .*\d$/, { timeout: 40_000 });
     const since = /\d\d:\d\d:\d\d/.exec((await figure.locator("dt").textContent()) ?? "")?.[0];
     const sinceMs = Date.parse(`${new Date().toDateString()} ${since}`);

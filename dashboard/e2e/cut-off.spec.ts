@@ -47,7 +47,7 @@ test("search finds an idle tenant by its id or its full name", async ({ page }) 
     node.start();
     await node.ready();
     await page.goto(cluster.page(node));
-    await expect(page.locator('[data-figure="gap"]')).toContainText("The counts of local are");
+    await expect(page.locator('[data-figure="gap"]')).toContainText("The counts of the group local are");
     const names = page.locator("[data-resource] bdi");
     for (const [typed, shown] of Object.entries({
       "Acme C": "tenant:Acme Corp",

@@ -22,7 +22,7 @@ test("three regions: changes elsewhere, a partition and lost majorities", async 
     const [home, eu, us] = [cluster.page(node(1)), new Worker(node(1).url), new Worker(node(4).url)];
     const card = (name: string) => page.getByRole("button", { name: new RegExp(`^${name} `) });
     const total = (name: string) => page.locator(`[data-total="${name}"]`);
-    const gap = page.locator('[data-figure="gap"]', { hasText: "unknown" });
+    const gap = page.locator('[data-figure="gap"]', { hasText: "No majority" });
     const expectUnknown = async (name: string) => {
       await expect(row(page, name).getByRole("img", { name: "Unknown" })).toBeVisible(SLOW);
       await expect(cell(page, name, "held")).toHaveText("–");
@@ -34,6 +34,7 @@ test("three regions: changes elsewhere, a partition and lost majorities", async 
       await eu.acquire(`${placement}-lock`, { ttl_ms: 600_000 });
     }
     await eu.putTemplate("users", "user:*", slots(1), { placement: "ap" });
+    await eu.putTemplate("teams", "team:*", slots(1), { placement: "us" });
     await eu.acquire("user:ann", { ttl_ms: 600_000 });
     await page.goto(home);
     await expect(total("held")).toHaveText("5");
@@ -54,7 +55,7 @@ test("three regions: changes elsewhere, a partition and lost majorities", async 
       await expectUnknown("ap-lock");
       await expect(total("held")).toHaveText("≥ 3", SLOW);
       await expect(row(page, "user:ann")).toHaveCount(0);
-      await expect(gap).toContainText("The figures of ap are unknown");
+      await expect(gap).toContainText("in the group ap.");
       await expect(page.getByRole("list", { name: "Status colors" })).toContainText("Unknown");
       expect(await violations(page)).toEqual([]);
 
@@ -100,6 +101,9 @@ test("three regions: changes elsewhere, a partition and lost majorities", async 
       await expectUnknown("us-lock");
       await expect(card("us")).toContainText("no leader", SLOW);
       await expectHeld("eu-lock");
+      await page.getByRole("link", { name: "Templates", exact: true }).click();
+      await expect(page.locator('[data-label="Instances"]')).toHaveText(["–", "1"]);
+      await page.getByRole("link", { name: "Overview", exact: true }).click();
     });
 
     await test.step("so are the node's own region and the global group", async () => {

@@ -4,7 +4,7 @@
 
 import type { Page } from "@playwright/test";
 import type { ResourceStats } from "../src/api/types.ts";
-import { perMinute, slots, Worker } from "./client.ts";
+import { slots, Worker } from "./client.ts";
 import { expect, live, test } from "./fixtures.ts";
 import { type Node, startCluster } from "./node.ts";
 
@@ -14,6 +14,10 @@ const RESOURCES = 2_000;
 const CLIENTS = 8;
 const ROUNDS = 3;
 const TRAFFIC_MS = 10_000;
+/** Leases and usage outlast the test, so that no queue changes once the traffic has stopped. */
+const LONG_MS = 600_000;
+
+const perHour = (quota: number) => ({ rph: { kind: "rate", quota, window_ms: 3_600_000 } });
 
 /** Returns a function that picks one of some items, from a linear congruential sequence. */
 function picker(seed: number): <T>(items: readonly T[]) => T {
@@ -62,8 +66,9 @@ test(`2,000 resources in three regions, seed ${SEED}`, { tag: "@release" }, asyn
     const workers = cluster.nodes.map(({ url }) => new Worker(url));
     const [first] = workers as [Worker];
     const define = (worker: Worker, i: number, quota: number) =>
-      worker.put(`r${i}`, i % 2 ? slots(quota) : perMinute("rpm", quota), {
+      worker.put(`r${i}`, i % 2 ? slots(quota) : perHour(quota), {
         placement: REGIONS[i % REGIONS.length],
+        queue: { max_wait_ms: LONG_MS },
       });
 
     /** A client has resources of its own, so that its requests do not depend on those of the others. */
@@ -82,7 +87,7 @@ test(`2,000 resources in three regions, seed ${SEED}`, { tag: "@release" }, asyn
         if (action === 0) return define(worker, i, pick([1, 2, 3]));
         if (action === 1) return worker.delete(`r${i}`).then(() => deleted.add(i));
         if (action === 2) return leases.length > 0 && worker.release(pick(leases));
-        const call = { wait_ms: action === 3 ? pick([0, 100]) : 60_000, ttl_ms: 600_000 };
+        const call = { wait_ms: action === 3 ? pick([0, 100]) : LONG_MS, ttl_ms: LONG_MS };
         await worker.acquire(`r${i}`, call).then(
           ({ id }) => leases.push(id),
           (error) => expect(String(error)).toMatch(/limit-exceeded|wait-timeout/),

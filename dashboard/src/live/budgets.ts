@@ -69,9 +69,10 @@ export interface BudgetPage {
   unreachable: string[];
 }
 
-async function readBudget(name: string, signal: AbortSignal, listed?: Resource): Promise<BudgetRow> {
+async function readBudget(name: string, signal: AbortSignal): Promise<BudgetRow> {
   try {
-    const resource = listed ?? (await get<Resource>(resourcePath(name), signal));
+    // Unlike a list or the statistics, this read fails if the budget's group has no majority.
+    const resource = await get<Resource>(resourcePath(name), signal);
     return { name, resource, stats: await get<ResourceStats>(resourcePath(name, "/stats"), signal) };
   } catch (failure) {
     const missing = failure instanceof ApiError && failure.status === 404;
@@ -95,7 +96,7 @@ export async function readBudgets(
     if (range.isPrefix) {
       const parameters = { prefix: range.start, limit: ROWS_PER_PAGE - rows.length, cursor };
       const page = await get<Page<Resource>>(`/v1/resources${query(parameters)}`, signal);
-      rows.push(...page.items.map((resource) => readBudget(resource.name, signal, resource)));
+      rows.push(...page.items.map((resource) => readBudget(resource.name, signal)));
       if (page.items.length === 0) rows.push({ name: `${range.start}*`, reason: "None found." });
       unreachable.push(...(page.unreachable ?? []));
       cursor = page.next_cursor;

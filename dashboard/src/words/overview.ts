@@ -45,7 +45,9 @@ export function totalOf(placements: PlacementTotals[], total: Total, format = co
   return placements.some(({ unknown }) => unknown) ? `≥\u00a0${sum}` : sum;
 }
 
-const list = new Intl.ListFormat("en");
+function groups(names: string[]): string {
+  return `${names.length > 1 ? "groups" : "group"} ${new Intl.ListFormat("en").format(names)}`;
+}
 
 /** Returns a sentence for each reason why figures are missing. */
 export function gapsOf({ placements }: Overview): string[] {
@@ -58,7 +60,7 @@ export function gapsOf({ placements }: Overview): string[] {
   const span = least > 0 ? `are complete only for the last ${duration(least * 1_000)}` : "are incomplete";
   return [
     unknown.length > 0 &&
-      `The figures of ${list.format(unknown)} are unknown, because no majority of ${unknown.length > 1 ? "their" : "its"} nodes responds. Resources are listed by name, but instances of templates are missing.`,
-    partial.length > 0 && `The counts of ${list.format(partial.map(({ name }) => name))} ${span}.`,
+      `No majority responds in the ${groups(unknown)}. The resources there are listed without figures, and instances of templates are missing.`,
+    partial.length > 0 && `The counts of the ${groups(partial.map(({ name }) => name))} ${span}.`,
   ].filter((gap) => gap !== false);
 }

@@ -1,7 +1,7 @@
 // The overview: the regions, then all resources with the busiest first.
 
 import { useState } from "preact/hooks";
-import { useHealth } from "../../live/cluster.ts";
+import { placements, useHealth } from "../../live/cluster.ts";
 import { type Selection, useOverview } from "../../live/overview.ts";
 import { Pager } from "../../ui/pager.tsx";
 import { Problem } from "../../ui/parts.tsx";
@@ -23,6 +23,8 @@ export function OverviewPage() {
   const select = (change: Partial<Selection>) => setSelection({ ...selection, cursors: [], ...change });
   const health = useHealth();
   const { value: overview, error } = useOverview(selection);
+  // A removed region has no card that could be deselected.
+  if (selection.region && !placements().includes(selection.region)) select({ region: "" });
 
   return (
     <>

@@ -87,7 +87,7 @@ export function Instances({ template }: { template: Template }) {
           />
         </label>
       </div>
-      {error && <Problem text={error.text} />}
+      {error && !page && <Problem text={error.text} />}
       {page?.items.length === 0 && (
         <Empty title={text ? "No instance matches" : "No instances"}>
           <p>The first acquire of a matching name creates an instance. An idle one is forgotten.</p>

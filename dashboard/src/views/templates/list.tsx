@@ -1,10 +1,10 @@
 // All templates, with their patterns and instance counts.
 
 import { useState } from "preact/hooks";
-import { get, query } from "../../api/client.ts";
-import type { Page, Template } from "../../api/types.ts";
+import { query } from "../../api/client.ts";
+import type { Overview, Page, Template } from "../../api/types.ts";
 import { useTarget } from "../../live/cluster.ts";
-import { usePolled } from "../../live/polled.ts";
+import { usePath } from "../../live/polled.ts";
 import { templateHref } from "../../router.ts";
 import { Pager } from "../../ui/pager.tsx";
 import { Code, Empty, Figure, Problem } from "../../ui/parts.tsx";
@@ -31,7 +31,7 @@ function NoTemplates() {
   );
 }
 
-function TemplateRow({ template }: { template: Template }) {
+function TemplateRow({ template, instances }: { template: Template; instances: number | null }) {
   const limits = Object.entries(template.limits).map(
     ([name, limit]) => `${name} ${limitWords(name, limit, template.feedback?.adaptive)}`,
   );
@@ -47,7 +47,7 @@ function TemplateRow({ template }: { template: Template }) {
         {template.match ? textOf(template.match) : <span class="muted">members of this plan</span>}
       </td>
       <td data-label="Placement">{template.placement}</td>
-      <Figure label="Instances" text={count(template.instances)} />
+      <Figure label="Instances" text={count(instances)} />
     </tr>
   );
 }
@@ -55,7 +55,10 @@ function TemplateRow({ template }: { template: Template }) {
 export function TemplatesPage() {
   const [cursors, setCursors] = useState<string[]>([]);
   const path = `/v1/templates${query({ limit: PAGE, cursor: cursors.at(-1) })}`;
-  const { value: page, error } = usePolled((signal) => get<Page<Template>>(path, signal), [path]);
+  const { value: page, error } = usePath<Page<Template>>(path);
+  // The list has a node's last counts even if its group has no majority.
+  const placements = usePath<Overview>("/v1/overview?limit=1").value?.placements ?? {};
+  const isKnown = ({ placement }: Template) => placements[placement] && !placements[placement].unknown;
   const unreachable = page?.unreachable ?? [];
   const empty = page?.items.length === 0 && cursors.length === 0;
 
@@ -69,7 +72,7 @@ export function TemplatesPage() {
           </a>
         </div>
       </div>
-      {error && <Problem text={error.text} />}
+      {error && !page && <Problem text={error.text} />}
       {unreachable.length > 0 && (
         <Problem
           text={`The templates of ${unreachable.join(", ")} may be missing: the region is unreachable.`}
@@ -90,7 +93,11 @@ export function TemplatesPage() {
             </thead>
             <tbody>
               {page.items.map((template) => (
-                <TemplateRow key={template.name} template={template} />
+                <TemplateRow
+                  key={template.name}
+                  template={template}
+                  instances={isKnown(template) ? template.instances : null}
+                />
               ))}
             </tbody>
           </table>

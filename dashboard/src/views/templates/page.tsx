@@ -33,16 +33,15 @@ export function TemplatePage({ name }: { name: string }) {
     );
   }
   if (!template) return error ? <Problem text={`${error.text} Retrying.`} /> : <p class="note">Loading…</p>;
-  return <Details template={template} error={error?.text} onDone={() => setChanges(changes + 1)} />;
+  return <Details template={template} onDone={() => setChanges(changes + 1)} />;
 }
 
 interface Props {
   template: Template;
-  error: string | undefined;
   onDone: () => void;
 }
 
-function Details({ template, error, onDone }: Props) {
+function Details({ template, onDone }: Props) {
   const role = useRole(template);
   const note =
     "The change applies at once to every resource that follows this template, except for the fields that a resource overrides.";
@@ -73,7 +72,6 @@ function Details({ template, error, onDone }: Props) {
         </div>
         <Denial of={template} />
       </div>
-      {error && <Problem text={`${error} Retrying.`} />}
       <Attention template={template} />
       <div class="settings">
         <LimitList resource={template} isBudget={role.isBudget} />
