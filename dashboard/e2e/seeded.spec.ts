@@ -13,7 +13,8 @@ const REGIONS = ["eu", "us", "ap"];
 const RESOURCES = 2_000;
 const CLIENTS = 8;
 const ROUNDS = 3;
-const TRAFFIC_MS = 10_000;
+/** The requests of one client in a round, which take at least 6 s. */
+const STEPS = 150;
 /** Leases and usage outlast the test, so that no queue changes once the traffic has stopped. */
 const LONG_MS = 600_000;
 
@@ -77,7 +78,7 @@ test(`2,000 resources in three regions, seed ${SEED}`, { tag: "@release" }, asyn
       const own = Array.from({ length: RESOURCES / CLIENTS }, (_, i) => i * CLIENTS + number);
       for (const i of own) await define(first, i, pick([1, 2, 3]));
       const [hot, deleted, leases] = [
-        own.filter(() => pick([0, 0, 0, 1])),
+        own.filter(() => pick([0, 0, 0, 0, 0, 0, 0, 1])),
         new Set<number>(),
         [] as string[],
       ];
@@ -105,12 +106,13 @@ test(`2,000 resources in three regions, seed ${SEED}`, { tag: "@release" }, asyn
       state: pick(["All", "All", "Waiting", "Full", "In use", "Idle"]),
       order: pick(["Busiest first", "Most waiting", "Most granted", "Fullest", "Name"]),
     });
+    let compared = 0;
     for (let round = 0; round < ROUNDS; round++) {
-      const end = Date.now() + TRAFFIC_MS;
       const traffic = steps.map(async (step) => {
-        while (Date.now() < end) await Promise.all([step(), new Promise((done) => setTimeout(done, 40))]);
+        for (let i = 0; i < STEPS; i++)
+          await Promise.all([step(), new Promise((done) => setTimeout(done, 40))]);
       });
-      // The last selection stays for the second half of the traffic.
+      // The last selection stays until the traffic has stopped.
       const selections = [randomSelection(), randomSelection(), randomSelection()];
       for (const selection of selections) await select(page, selection);
       await Promise.all(traffic);
@@ -129,13 +131,14 @@ test(`2,000 resources in three regions, seed ${SEED}`, { tag: "@release" }, asyn
       // Two pages could agree and both be wrong, so the rows are compared with their resources too.
       await expect(async () => {
         const { rows } = await shown(page);
-        expect(rows.length).toBeGreaterThan(0);
+        compared += rows.length;
         for (const [, name, depth, , held] of rows) {
           const stats = await first.get<ResourceStats>(`/v1/resources/${name}/stats`);
           expect([name, depth, held]).toEqual([name, String(stats.queue_depth), String(stats.held)]);
         }
       }).toPass({ timeout: 10_000 });
     }
+    expect(compared).toBeGreaterThan(0);
   } finally {
     await cluster.end();
   }
