@@ -4,7 +4,7 @@
 
 import type { Page } from "@playwright/test";
 import type { ResourceStats } from "../src/api/types.ts";
-import { slots, Worker } from "./client.ts";
+import { type Held, slots, Worker } from "./client.ts";
 import { expect, live, test } from "./fixtures.ts";
 import { type Node, startCluster } from "./node.ts";
 
@@ -62,10 +62,19 @@ function shown(page: Page): Promise<{ totals: string[]; rows: string[][] }> {
 test(`2,000 resources in three regions, seed ${SEED}`, { tag: "@release" }, async ({ page, context }) => {
   test.setTimeout(300_000);
   const cluster = await startCluster("e2e", REGIONS);
+  let keepalive: ReturnType<typeof setInterval> | undefined;
   try {
     const home = cluster.page(cluster.nodes[0] as Node);
     const workers = cluster.nodes.map(({ url }) => new Worker(url));
     const [first] = workers as [Worker];
+    // A waiter that is not polled is cancelled after 15 s, which would change its queue after the traffic.
+    const waiters = new Set<string>();
+    keepalive = setInterval(() => {
+      for (const id of waiters) {
+        const polled = first.get<Held>(`/v1/leases/${id}`).catch(() => null);
+        void polled.then((lease) => lease?.state === "waiting" || waiters.delete(id));
+      }
+    }, 4_000);
     const define = (worker: Worker, i: number, quota: number) =>
       worker.put(`r${i}`, i % 2 ? slots(quota) : perHour(quota), {
         placement: REGIONS[i % REGIONS.length],
@@ -90,7 +99,10 @@ test(`2,000 resources in three regions, seed ${SEED}`, { tag: "@release" }, asyn
         if (action === 2) return leases.length > 0 && worker.release(pick(leases));
         const call = { wait_ms: action === 3 ? pick([0, 100]) : LONG_MS, ttl_ms: LONG_MS };
         await worker.acquire(`r${i}`, call).then(
-          ({ id }) => leases.push(id),
+          ({ id, state }) => {
+            leases.push(id);
+            if (state === "waiting") waiters.add(id);
+          },
           (error) => expect(String(error)).toMatch(/limit-exceeded|wait-timeout/),
         );
       };
@@ -140,6 +152,7 @@ test(`2,000 resources in three regions, seed ${SEED}`, { tag: "@release" }, asyn
     }
     expect(compared).toBeGreaterThan(0);
   } finally {
+    clearInterval(keepalive);
     await cluster.end();
   }
 });
