@@ -120,19 +120,29 @@ test(`2,000 resources in three regions, seed ${SEED}`, { tag: "@release" }, asyn
     });
     let compared = 0;
     for (let round = 0; round < ROUNDS; round++) {
-      const traffic = steps.map(async (step) => {
-        for (let i = 0; i < STEPS; i++)
-          await Promise.all([step(), new Promise((done) => setTimeout(done, 40))]);
+      let isPrepared = () => {};
+      const prepared = new Promise<void>((done) => {
+        isPrepared = done;
       });
-      // The last selection stays until the traffic has stopped.
+      const traffic = steps.map(async (step) => {
+        for (let i = 0; i < STEPS; i++) {
+          if (i === STEPS / 2) await prepared;
+          await Promise.all([step(), new Promise((done) => setTimeout(done, 40))]);
+        }
+      });
+      // The last selection stays for the second half of the traffic.
       const selections = [randomSelection(), randomSelection(), randomSelection()];
       for (const selection of selections) await select(page, selection);
-      await Promise.all(traffic);
-      const stoppedAt = Date.now();
-
+      // A tab keeps its selection but no figures on another view. Preparing it must not use up the 10 s.
       const fresh = await context.newPage();
       await fresh.goto(home);
       await select(fresh, selections.at(-1) as Selection);
+      await fresh.goto(`${home}/#/new`);
+      isPrepared();
+      await Promise.all(traffic);
+      const stoppedAt = Date.now();
+
+      await fresh.goto(`${home}/#/`);
       await expect(async () => {
         const [open, loaded] = await Promise.all([shown(page), shown(fresh)]);
         expect(open).toEqual(loaded);
