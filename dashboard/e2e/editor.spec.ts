@@ -71,6 +71,12 @@ test("a mistyped budget is not saved, and prices, budgets and retention can be c
   await button(page, "Create").click();
   await expect(page.getByRole("alert")).toContainText("The budget tenants:{lane} does not exist");
   await expect(button(page, "Create")).toBeEnabled();
+  await worker.put("tenant:big", spendPerMonth(99));
+  await page.getByLabel("Input price", { exact: true }).fill("1");
+  await page.getByLabel("Budgets to charge").fill("tenant{lane}");
+  await button(page, "Create").click();
+  await expect(page.getByRole("alert")).toContainText("The budget tenant{lane} does not exist");
+  await page.getByLabel("Input price", { exact: true }).clear();
   await expect(worker.get("/v1/resources/typo")).rejects.toThrow("resource-not-found");
 
   // The server warns of this budget too, but each model can still add its prices.

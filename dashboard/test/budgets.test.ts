@@ -4,6 +4,7 @@ import {
   entryRange,
   entryText,
   isShadow,
+  leadsTo,
   rangesToList,
   remainderWords,
 } from "../src/words/budgets.ts";
@@ -62,4 +63,19 @@ test("a remainder is never rounded to zero, and a debt is shown", () => {
     "0.30 over",
   ]);
   expect(words("one", 1)).toBe("999,999 left");
+});
+
+test.each([
+  ["tenant:{lane}", "tenant:*", true],
+  ["tenant:{lane}", "tenant:eu-*", true],
+  ["tenant:acme", "tenant:*", true],
+  ["team{lane}", "team*", true],
+  ["team{lane}", "team1", true],
+  ["{lane}", "tenant:*", true],
+  ["tenant{lane}", "tenant:*", false],
+  ["tenant{lane}", "tenant/acme", false],
+  ["tenants:{lane}", "tenant:*", false],
+  ["team", "team1", false],
+])("the entry %s leads to %s: %s", (entry, name, expected) => {
+  expect(leadsTo(entry, { start: name.replace("*", ""), isPrefix: name.endsWith("*") })).toBe(expected);
 });

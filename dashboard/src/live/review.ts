@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import { ApiError, call, failureWords, query } from "../api/client.ts";
 import type { Resource } from "../api/types.ts";
-import { covers, entryRange, entryText } from "../words/budgets.ts";
+import { entryRange, entryText, lacksSeparator, leadsTo } from "../words/budgets.ts";
 import { hasNull, type Patch } from "../words/form.ts";
 import { withCurrency } from "../words/money.ts";
 import { hasPrefix, startOf } from "../words/role.ts";
@@ -63,24 +63,24 @@ async function dryRun(path: string, { version, ...request }: Request, signal: Ab
 
 /** Returns true if a definition that the owner can use has a name that the entry can lead to. */
 async function budgetExists(entry: string, owner: Resource, signal: AbortSignal): Promise<boolean> {
-  const range = entryRange(entry);
-  const { items } = await readDefinitions(range.start, signal);
+  const { items } = await readDefinitions(entryRange(entry).start, signal);
   return items.some(
     (budget) =>
       (budget.placement === owner.placement || budget.regional_copies) &&
-      (covers(range, startOf(budget)) || (hasPrefix(budget) && range.start.startsWith(startOf(budget)))),
+      leadsTo(entry, { start: startOf(budget), isPrefix: hasPrefix(budget) }),
   );
 }
 
 /**
  * Returns a budget that the change adds, but that does not exist. The server only warns of that, so that files
- * apply in any order. It also warns of budgets that exist, such as those of a template without prices.
+ * apply in any order. It also warns of budgets that exist, such as those of a template without prices. It
+ * does not warn of `tenant{lane}` while there is an override such as `tenant:acme`.
  */
 async function missingBudget(result: Resource, base: Resource | undefined, signal: AbortSignal) {
   const entriesOf = (of?: Resource) => [...(of?.budgets ?? []), ...(of?.shadow_budgets ?? [])];
   for (const entry of entriesOf(result).filter((each) => !entriesOf(base).includes(each))) {
-    const isWarnedOf = result.warnings?.some((warning) => warning.includes(entry));
-    if (isWarnedOf && !(await budgetExists(entry, result, signal))) return entry;
+    const isSuspect = lacksSeparator(entry) || result.warnings?.some((warning) => warning.includes(entry));
+    if (isSuspect && !(await budgetExists(entry, result, signal))) return entry;
   }
   return undefined;
 }

@@ -74,6 +74,22 @@ export function covers({ start, isPrefix }: NameRange, name: string): boolean {
   return isPrefix ? name.startsWith(start) : name === start;
 }
 
+/** Returns true if an entry's first placeholder directly follows a word, as in `tenant{lane}`. */
+export function lacksSeparator(entry: string): boolean {
+  return /^[^{]*[a-z\d]\{/i.test(entry);
+}
+
+/**
+ * Returns true if an entry is meant to lead to a name, or to the names of a template. `tenant{lane}` could lead
+ * to `tenant:acme`, but only for the lane `:acme`, so it counts as a mistake.
+ */
+export function leadsTo(entry: string, budget: NameRange): boolean {
+  const range = entryRange(entry);
+  if (budget.isPrefix && covers(budget, range.start)) return true;
+  const startsWithSeparator = /^[:/._-]/.test(budget.start.slice(range.start.length));
+  return covers(range, budget.start) && !(lacksSeparator(entry) && startsWithSeparator);
+}
+
 /** Returns a predicate for the names that these definitions use as budgets. */
 export function budgetMatcher(definitions: Resource[]): (name: string) => boolean {
   const ranges = definitions.flatMap((definition) => budgetRanges(definition, ""));
