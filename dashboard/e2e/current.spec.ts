@@ -185,6 +185,26 @@ test("the page of a deleted resource follows its return, and says that it has no
   await live(page);
 });
 
+test("an idle instance follows its template, and keeps an open edit through failed reads", async ({
+  page,
+  worker,
+  home,
+}) => {
+  await worker.putTemplate("users", "user:*", slots(1));
+  await page.goto(resourceUrl(home, "user:ann"));
+  await expect(page.locator(".hero")).toContainText("1 at once");
+  await worker.putTemplate("users", "user:*", slots(2));
+  await expect(page.locator(".hero")).toContainText("2 at once");
+
+  await page.getByRole("button", { name: "Edit" }).click();
+  await page.getByLabel("At once").fill("7");
+  await page.route(/\/v1\/resources\/user/, (route) => route.abort());
+  await expect(page.locator(".banner")).toContainText("These figures are out of date");
+  await page.unrouteAll();
+  await live(page);
+  await expect(page.getByLabel("At once")).toHaveValue("7");
+});
+
 test("a link to the charts opens on them while requests wait", async ({ page, worker, home }) => {
   await worker.put("q", slots(1));
   await Promise.all(Array.from({ length: 40 }, () => worker.acquire("q")));

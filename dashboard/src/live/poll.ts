@@ -18,6 +18,7 @@ const LIVE: Freshness = { state: "live" };
 
 export interface PollError {
   text: string;
+  /** True if the node's last answer was that there is no such thing, also while later reads fail. */
   missing: boolean;
 }
 
@@ -99,9 +100,9 @@ export class Poll<T> {
     else if (every !== null) this.#schedule(every - ((Date.now() - PHASE_MS) % every));
   }
 
-  #succeed(value: T): void {
+  #succeed(value: T | null, error: PollError | null = null): void {
     this.value.value = value;
-    this.error.value = null;
+    this.error.value = error;
     this.#freshness.value = LIVE;
     this.#readAt = Date.now();
     clearTimeout(this.#overdue);
@@ -113,15 +114,19 @@ export class Poll<T> {
   #fail(failure: unknown): void {
     const status = failure instanceof ApiError ? failure.status : 0;
     const text = failureWords(failure);
-    this.error.value = { text, missing: status === 404 };
-    if (status === 403 || status === 404) this.value.value = null;
+    if (status === 404) {
+      this.#succeed(null, { text, missing: true });
+      return;
+    }
+    this.error.value = { text, missing: status !== 403 && this.error.peek()?.missing === true };
+    if (status === 403) this.value.value = null;
     this.#age(text);
   }
 
   #age(why: string): void {
     const before = this.#freshness.peek();
     const since = before?.state === "old" ? before.since : Date.now();
-    this.#freshness.value =
-      this.value.peek() === null ? null : { state: "old", readAt: this.#readAt, since, why };
+    const hasResult = this.value.peek() !== null || this.error.peek()?.missing;
+    this.#freshness.value = hasResult ? { state: "old", readAt: this.#readAt, since, why } : null;
   }
 }

@@ -3,17 +3,17 @@
 import { useMemo } from "preact/hooks";
 import { get, query } from "../../api/client.ts";
 import type { Resource, StatsRange, Template } from "../../api/types.ts";
-import { readDefinitions } from "../../live/budgets.ts";
 import { loadCluster, placements } from "../../live/cluster.ts";
 import { useLoaded } from "../../live/loaded.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { useRole } from "../../live/role.ts";
+import { useTemplateOf } from "../../live/templates.ts";
 import { templateHref, usageHref } from "../../router.ts";
 import { Denial } from "../../ui/key-button.tsx";
 import { Empty, Problem } from "../../ui/parts.tsx";
 import { monthOf } from "../../words/days.ts";
 import { textOf } from "../../words/names.ts";
-import { instanceOf, templateOf } from "../../words/role.ts";
+import { instanceOf } from "../../words/role.ts";
 import { selectorsOf } from "../../words/spending.ts";
 import { resourceEdit } from "../editor/patch-dialog.tsx";
 import { Charts } from "./charts.tsx";
@@ -42,7 +42,9 @@ function PastCharts({ name, budget }: { name: string; budget?: Resource | undefi
 
 function IdleInstance({ model, template }: { model: ResourceModel; template: Template }) {
   const { name } = model;
-  const resource = useMemo(() => instanceOf(template, name), [template, name]);
+  const instance = instanceOf(template, name);
+  // The charts are derived from the definition, so an unchanged one keeps its identity.
+  const resource = useMemo(() => instance, [JSON.stringify(instance)]);
   const role = useRole(resource);
   // A change creates the resource.
   const onCreated = () => model.refresh();
@@ -89,19 +91,16 @@ function IdleInstance({ model, template }: { model: ResourceModel; template: Tem
 
 export function Missing({ model }: { model: ResourceModel }) {
   const { name } = model;
-  const definitions = useLoaded((signal) => readDefinitions(name, signal), [name]);
-  if (definitions.loading) return <p class="note">Loading…</p>;
-  const template = templateOf(name, definitions.value?.items ?? []);
-  if (template) return <IdleInstance model={model} template={template} />;
+  const { value, error } = useTemplateOf(name);
+  if (!value && !error) return <p class="note">Loading…</p>;
+  if (value?.template) return <IdleInstance model={model} template={value.template} />;
   return (
     <>
       <div class="page-head">
         <h1 class="break">{textOf(name)}</h1>
       </div>
-      {definitions.error ? (
-        <Problem
-          text={`This may be an idle instance, but the templates could not be read. ${definitions.error}`}
-        />
+      {!value ? (
+        <Problem text={`This may be an idle instance, but the templates could not be read. ${error?.text}`} />
       ) : (
         <Empty title="Resource not found">
           <p>
