@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import type { Limit, Resource, ResourceStats } from "../src/api/types.ts";
 import { changeLines } from "../src/words/change.ts";
-import { NO_EDITS, readForm, type Settings, withLimit } from "../src/words/form.ts";
+import { isChanged, NO_EDITS, readForm, type Settings, withLimit } from "../src/words/form.ts";
 import { inheritancePatch, isOwn, withInherited } from "../src/words/inherit.ts";
 import { OPEN_QUOTA } from "../src/words/presets.ts";
 import { CAP, SLOTS } from "../src/words/shapes.ts";
@@ -185,4 +185,16 @@ test("a preview lists each difference, also in settings that have no field", () 
     "Budgets: mü:{lane}, a,b → none.",
     "lease.max_ttl_ms: 1 → 9.",
   ]);
+});
+
+test.each([
+  ["limits.slots.quota", "3", true],
+  ["limits.slots.quota", "2", false],
+  ["limits.slots.quota", "two", true],
+  ["budgets", "team, org", true],
+  ["budgets", "team ", false],
+])("typing into %s the text %j sets the field: %s", (path, text, expected) => {
+  const start: Settings = { limits: { slots: { ...SLOTS, quota: 2 } }, budgets: ["team"] };
+  const edits = typed({ [path]: text });
+  expect(isChanged(readForm(start, edits), edits, path)).toBe(expected);
 });

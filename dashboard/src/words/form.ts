@@ -182,6 +182,18 @@ export function hasNull(patch: unknown): boolean {
   return patch === null || (isObject(patch) && Object.values(patch).some(hasNull));
 }
 
+function leafPaths(patch: Patch): string[] {
+  return Object.entries(patch).flatMap(([key, value]) =>
+    isObject(value) ? leafPaths(value).map((rest) => `${key}.${rest}`) : key,
+  );
+}
+
+/** Returns true if saving would set a field. Typing its old value again does not. */
+export function isChanged({ patch }: Form, edits: Edits, path: string): boolean {
+  if (!edits.texts.has(path)) return false;
+  return !patch || leafPaths(patch).some((leaf) => leaf === path || leaf === `add_${path}`);
+}
+
 /** Applies a JSON merge patch. */
 export function merged(target: object, patch: Patch): Patch {
   const result = new Map<string, unknown>(Object.entries(target));

@@ -1,6 +1,6 @@
 // Connects the fields of the editor to its state, and marks each field as own or inherited.
 
-import { type Edits, type Form, type Settings, withText } from "../../words/form.ts";
+import { type Edits, type Form, isChanged, type Settings, withText } from "../../words/form.ts";
 import { isOwn, withInherited } from "../../words/inherit.ts";
 
 export interface Editor {
@@ -27,7 +27,8 @@ export function InheritButton({ editor, path }: { editor: Editor; path: string }
 
 function Origin({ editor, path }: { editor: Editor; path: string }) {
   if (!editor.own) return null;
-  if (!isOwn(editor.own, path) && !editor.edits.texts.has(path)) return <span class="origin">Inherited</span>;
+  if (!isOwn(editor.own, path) && !isChanged(editor.form, editor.edits, path))
+    return <span class="origin">Inherited</span>;
   return (
     <span class="origin own">
       Set here <InheritButton editor={editor} path={path} />
