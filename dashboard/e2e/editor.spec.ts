@@ -29,6 +29,7 @@ async function askedAbout(
   const prompt = page.getByRole("dialog", { name: "Discard usage?" });
   await expect(prompt).toContainText(amount);
   await expect(prompt).not.toContainText("discard_usage");
+  await expect(page.getByText("can no longer be cancelled")).toHaveCount(0);
   await prompt.getByRole("button", { name: answer }).click();
   if (answer === "Back") await expect(page.getByRole("alert")).toHaveText("Nothing was changed.");
 }

@@ -3,6 +3,7 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useId, useRef, useState } from "preact/hooks";
 import { failureWords } from "../api/client.ts";
+import { discardPrompt } from "../live/outcome.ts";
 import { Problem } from "./parts.tsx";
 
 interface DialogProps {
@@ -43,7 +44,7 @@ export function Dialog({ title, onClose, children, wide, busy = false }: DialogP
       <fieldset class="dialog-body" disabled={busy}>
         {children}
       </fieldset>
-      {busy && (
+      {busy && !discardPrompt.value && (
         <p class="sending muted" role="status">
           Sending… This can no longer be cancelled.
         </p>
