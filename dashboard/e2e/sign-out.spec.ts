@@ -86,6 +86,15 @@ test("a key is told what it may not read", async ({ page, secured: { site, admin
 
   await button(page, "Use another key").click();
   await paste(page, await admin.createKey("read", "team/*"));
+  for (const [view, others] of [
+    ["Overview", "resources"],
+    ["Templates", "templates"],
+  ] as const) {
+    await page.getByRole("link", { name: view, exact: true }).click();
+    await expect(page.locator("main")).toContainText(
+      `can read only team/*. Other ${others} are not included`,
+    );
+  }
   await page.goto(resourceUrl(site, "other"));
   await expect(page.getByRole("alert").first()).toContainText("Your API key may not read this.");
 });

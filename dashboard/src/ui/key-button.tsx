@@ -87,3 +87,14 @@ export function Denial({ of }: { of: Resource }) {
   const denial = denialOf(of);
   return denial ? <p class="denial why break">{denial}</p> : null;
 }
+
+/** Says that a page's lists and totals cover only what the key may read, if that is not everything. */
+export function ScopeNote({ others }: { others: string }) {
+  const key = currentKey.value;
+  if (!key || patternsOf(key, "read").includes("*")) return null;
+  return (
+    <p class="note scope-note break">
+      This API key can read only {scopeWords(key, "read")}. Other {others} are not included.
+    </p>
+  );
+}

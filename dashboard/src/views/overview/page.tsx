@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import { placements, useHealth } from "../../live/cluster.ts";
 import { type Selection, useOverview } from "../../live/overview.ts";
+import { ScopeNote } from "../../ui/key-button.tsx";
 import { Pager } from "../../ui/pager.tsx";
 import { Problem } from "../../ui/parts.tsx";
 import { gapsOf } from "../../words/overview.ts";
@@ -33,6 +34,7 @@ export function OverviewPage() {
         <PeaksButton />
         <Totals overview={overview} />
       </div>
+      <ScopeNote others="resources" />
       <Notices notices={health.notices} />
       <Regions health={health} chosen={selection.region} onChoose={(region) => select({ region })} />
       {!overview && (error ? <Problem text={error.text} /> : <p class="note">Loading…</p>)}

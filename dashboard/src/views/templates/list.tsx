@@ -6,6 +6,7 @@ import type { Overview, Page, Template } from "../../api/types.ts";
 import { useTarget } from "../../live/cluster.ts";
 import { usePath } from "../../live/polled.ts";
 import { templateHref } from "../../router.ts";
+import { ScopeNote } from "../../ui/key-button.tsx";
 import { Pager } from "../../ui/pager.tsx";
 import { Code, Empty, Figure, Problem } from "../../ui/parts.tsx";
 import { count } from "../../words/format.ts";
@@ -60,7 +61,7 @@ export function TemplatesPage() {
   const placements = usePath<Overview>("/v1/overview?limit=1").value?.placements ?? {};
   const isKnown = ({ placement }: Template) => placements[placement] && !placements[placement].unknown;
   const unreachable = page?.unreachable ?? [];
-  const empty = page?.items.length === 0 && cursors.length === 0;
+  const empty = page?.items.length === 0 && cursors.length === 0 && unreachable.length === 0;
 
   return (
     <>
@@ -72,6 +73,7 @@ export function TemplatesPage() {
           </a>
         </div>
       </div>
+      <ScopeNote others="templates" />
       {error && !page && <Problem text={error.text} />}
       {unreachable.length > 0 && (
         <Problem
@@ -80,7 +82,7 @@ export function TemplatesPage() {
       )}
       {!page && !error && <p class="note">Loading…</p>}
       {empty && <NoTemplates />}
-      {page && !empty && (
+      {page && (page.items.length > 0 || cursors.length > 0) && (
         <section class="card list" aria-label="All templates">
           <table class="stack figures-table">
             <thead>

@@ -4,10 +4,10 @@ import { useMemo, useState } from "preact/hooks";
 import { readDefinitions } from "../../live/budgets.ts";
 import { useLoaded } from "../../live/loaded.ts";
 import { showUsage } from "../../router.ts";
+import { ScopeNote } from "../../ui/key-button.tsx";
 import { Problem, Segments } from "../../ui/parts.tsx";
 import { commonRanges, completeRange } from "../../words/days.ts";
 import { moment } from "../../words/format.ts";
-import { textOf } from "../../words/names.ts";
 import { filterError, type UsageFilter, type UsageQuery } from "../../words/usage-query.ts";
 import { Budgets } from "./budgets.tsx";
 import { Filters } from "./filters.tsx";
@@ -21,14 +21,9 @@ interface ResultsProps {
 
 function Results({ query, filter, refreshes }: ResultsProps) {
   const definitions = useLoaded((signal) => readDefinitions(filter.prefix, signal), [refreshes]);
-  const scope = definitions.value?.scope;
   return (
     <>
-      {scope && (
-        <p class="note break">
-          This API key can read only {scope.map(textOf).join(", ")}. Other usage and budgets are not included.
-        </p>
-      )}
+      <ScopeNote others="usage and budgets" />
       <Report query={query} filter={filter} refreshes={refreshes} definitions={definitions.value} />
       <Budgets query={query} definitions={definitions} />
     </>
