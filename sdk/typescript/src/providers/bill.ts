@@ -9,14 +9,23 @@
 import type { Billed, Load } from "../types.js";
 import { isObject, LOAD_MAX, PAIRS_MAX, total } from "../validate.js";
 import { Counters, DIMENSIONS } from "./counters.js";
-import { BILLING, firstSum, select, strings, USAGE, withParts } from "./profile.js";
+import { index, select, selector, strings } from "./paths.js";
+import { BILLING, outputIn, totalIn, USAGE, withParts } from "./profile.js";
 import { type PaidWork, secondsIn } from "./work.js";
 
 type Counts = Record<string, number>;
 
 export const NOTHING_BILLED: Billed = { input: 0 };
 export const ROOTS = [...BILLING.roots, ...USAGE.roots, ...USAGE.input_only_roots];
+const rootsIn = index(ROOTS, (path) => path);
 const CACHE = ["cache_read", "cache_write"] as const;
+const COUNTS = Object.entries({
+  input: withParts(BILLING.input),
+  cache_read: withParts(BILLING.cache_read),
+  cache_write: withParts(BILLING.cache_write),
+  output: outputIn,
+});
+const signsOfIncludedCache = selector(BILLING.includes_cache);
 const DIMENSION_WITH_INPUT = /^((input|prompt|total)(_tokens)?|tokens)$/;
 const TOKEN_DIMENSION =
   /^((input|prompt|output|completion|total)(_tokens)?|tokens|cache_read|cache_write(_1h)?)$/;
@@ -76,7 +85,7 @@ export class Bill {
   read(event: unknown, isBody: boolean): void {
     this.model ??= strings(event, ...MODEL_PATHS)[0];
     if (isBody) this.seconds ??= secondsIn(event);
-    for (const root of ROOTS) {
+    for (const root of rootsIn(event)) {
       for (const usage of select(event, root)) {
         const counts = split(usage, this.generates);
         if (!isObject(usage) || Object.keys(counts).length === 0) continue;
@@ -103,7 +112,9 @@ export class Bill {
       units[work.unit] = amount ?? 0;
     }
     for (const { name, from, less = "" } of DIMENSIONS) {
-      const amount = Math.max((this.#counters.amounts.get(name) ?? 0) - (units[less] ?? 0), 0);
+      const counted = this.#counters.amounts.get(name);
+      if (!counted) continue;
+      const amount = Math.max(counted - (units[less] ?? 0), 0);
       units[name] = from ? Math.min(amount, units[from] ?? 0) : amount;
       if (from) units[from] = (units[from] ?? 0) - units[name];
     }
@@ -150,23 +161,24 @@ export function omitsInput(load: Load): boolean {
 /** Returns the known counts of a usage object. */
 function split(usage: unknown, generates: boolean): Counts {
   const counts: Counts = {};
-  for (const name of ["input", ...CACHE, "output"] as const) {
-    const units = withParts(usage, name === "output" ? USAGE.output : BILLING[name]);
+  for (const [name, countIn] of COUNTS) {
+    const units = countIn(usage);
     if (units !== undefined) counts[name] = units;
   }
-  const reportedTotal = firstSum(usage, USAGE.total);
+  const reportedTotal = totalIn(usage);
   if (!generates && reportedTotal !== undefined && counts.output === undefined)
     counts.input ??= reportedTotal;
   if (counts.input === undefined) return counts;
 
-  if (select(usage, ...BILLING.includes_cache).length > 0) {
+  if (signsOfIncludedCache(usage).length > 0) {
     for (const name of CACHE) {
       if (counts[name] === undefined) continue;
       counts[name] = Math.min(counts[name], counts.input);
       counts.input -= counts[name];
     }
   }
-  const { output = 0, ...prompt } = counts;
-  if (reportedTotal !== undefined) counts.output = Math.max(output, reportedTotal - total(prompt));
+  const { input, cache_read = 0, cache_write = 0, output = 0 } = counts;
+  if (reportedTotal !== undefined)
+    counts.output = Math.max(output, reportedTotal - (input + cache_read + cache_write));
   return counts;
 }

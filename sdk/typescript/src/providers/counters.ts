@@ -1,6 +1,7 @@
 /** The parts of a response that have their own price: further dimensions, the service tier and the region. */
 
-import { BILLING, counts, select, strings } from "./profile.js";
+import { counts, index, select, selector, strings } from "./paths.js";
+import { BILLING } from "./profile.js";
 
 type Condition = Readonly<Record<string, string[] | undefined>>;
 
@@ -22,6 +23,11 @@ export interface Dimension {
 }
 
 export const DIMENSIONS: readonly Dimension[] = BILLING.dimensions;
+const countersIn = index(
+  DIMENSIONS.flatMap(({ name, counters }) => counters.map((counter) => ({ name, counter }))),
+  ({ counter }) => counter.path,
+);
+const QUALIFIERS = BILLING.qualifiers.map(({ paths, names }) => ({ candidatesIn: selector(paths), names }));
 
 /** Collects them from the headers and the events of one response. */
 export class Counters {
@@ -41,15 +47,14 @@ export class Counters {
 
   /** `roots` are an event and its usage object. */
   read(...roots: unknown[]): void {
-    for (const { name, counters } of DIMENSIONS) {
-      const amount = Math.max(...counters.flatMap((each) => roots.map((root) => amountOf(each, root))));
-      if (amount > (this.amounts.get(name) ?? 0)) this.amounts.set(name, amount);
-    }
-    for (const [index, { paths, names }] of BILLING.qualifiers.entries()) {
-      this.qualifiers[index] ??= qualifierIn(
-        roots.flatMap((root) => strings(root, ...paths)),
-        names,
-      );
+    for (const root of roots) {
+      for (const { name, counter } of countersIn(root)) {
+        const amount = amountOf(counter, root);
+        if (amount > (this.amounts.get(name) ?? 0)) this.amounts.set(name, amount);
+      }
+      QUALIFIERS.forEach(({ candidatesIn, names }, at) => {
+        this.qualifiers[at] ??= qualifierIn(candidatesIn(root), names);
+      });
     }
   }
 }
@@ -63,13 +68,14 @@ function amountOf({ path, where, unless, field, each }: Counter, root: unknown):
 }
 
 function matches(value: unknown, condition: Condition): boolean {
-  return Object.entries(condition).some(([path, listed]) =>
-    strings(value, path).some((text) => listed?.includes(text)),
+  return Object.keys(condition).some((path) =>
+    strings(value, path).some((text) => condition[path]?.includes(text)),
   );
 }
 
-function qualifierIn(candidates: string[], names: string[]): string | undefined {
+function qualifierIn(candidates: unknown[], names: string[]): string | undefined {
   for (const candidate of candidates) {
+    if (typeof candidate !== "string") continue;
     const words = candidate.toLowerCase().split("_");
     const name = names.find((each) => words.includes(each));
     if (name) return name;

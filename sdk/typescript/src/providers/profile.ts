@@ -1,8 +1,9 @@
 /** Typed access to the shared provider data. `sdk/conformance/providers.md` defines its meaning. */
 
 import { PROVIDERS } from "../data.generated.js";
-import { invalid, isObject } from "../validate.js";
+import { invalid } from "../validate.js";
 import { modelIn } from "./bedrock.js";
+import { firstSum, select } from "./paths.js";
 
 export interface Format {
   generate: string[];
@@ -108,59 +109,21 @@ export function isWithin(hostname: string, domain: string): boolean {
   return `.${hostname}`.endsWith(`.${domain}`);
 }
 
-/** Returns the values at paths such as `choices.*.text`, without nulls. */
-export function select(root: unknown, ...paths: string[]): unknown[] {
-  const found: unknown[] = [];
-  for (const path of paths) collect(root, path.split("."), 0, found);
-  return found;
-}
+const PARTS = `${USAGE.parts}.*`;
 
-/** Returns a `select` for fixed paths, which is quick enough for each event of a stream. */
-export function selector(paths: string[]): (root: unknown) => unknown[] {
-  const parsed = paths.map((path) => path.split("."));
-  return (root) => {
-    const found: unknown[] = [];
-    for (const steps of parsed) collect(root, steps, 0, found);
-    return found;
+/** Returns a function that reads a count of a usage object, or its sum over the object's iterations if that is larger. */
+export function withParts(alternatives: string[][]): (usage: unknown) => number | undefined {
+  const countIn = firstSum(alternatives);
+  return (usage) => {
+    const own = countIn(usage);
+    let summed = 0;
+    for (const part of select(usage, PARTS)) summed += countIn(part) ?? 0;
+    return summed > (own ?? 0) ? summed : own;
   };
 }
 
-function collect(value: unknown, steps: string[], depth: number, found: unknown[]): void {
-  const step = steps[depth];
-  if (step === undefined) {
-    if (value !== null) found.push(value);
-  } else if (step === "*") {
-    if (Array.isArray(value)) for (const each of value) collect(each, steps, depth + 1, found);
-  } else if (isObject(value) && Object.hasOwn(value, step)) collect(value[step], steps, depth + 1, found);
-}
-
-export function strings(root: unknown, ...paths: string[]): string[] {
-  return select(root, ...paths).filter((value) => typeof value === "string");
-}
-
-export function counts(root: unknown, ...paths: string[]): number[] {
-  return select(root, ...paths).filter(
-    (value): value is number => Number.isSafeInteger(value) && Number(value) >= 0,
-  );
-}
-
-/** Adds up the first alternative whose first path has a count. */
-export function firstSum(usage: unknown, alternatives: string[][]): number | undefined {
-  const paths = alternatives.find(([first = ""]) => counts(usage, first).length > 0);
-  return paths && counts(usage, ...paths).reduce((total, count) => total + count);
-}
-
-/** Returns a count of a usage object, or its sum over the object's iterations if that is larger. */
-export function withParts(usage: unknown, alternatives: string[][]): number | undefined {
-  const [own, parts] = [firstSum(usage, alternatives), select(usage, `${USAGE.parts}.*`)];
-  const summed = parts.reduce<number>((total, part) => total + (firstSum(part, alternatives) ?? 0), 0);
-  return summed > (own ?? 0) ? summed : own;
-}
-
-/** Returns true if a string at one of the paths contains one of the parts. */
-export function contains(root: unknown, paths: string[], parts: string[]): boolean {
-  return strings(root, ...paths).some((text) => parts.some((part) => text.includes(part)));
-}
+export const outputIn = withParts(USAGE.output);
+export const totalIn = firstSum(USAGE.total);
 
 export function tokens(bytes: number): number {
   return Math.ceil(bytes / ESTIMATE.bytes_per_token);

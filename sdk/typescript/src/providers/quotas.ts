@@ -3,7 +3,8 @@
 import { PROVIDERS } from "../data.generated.js";
 import { windowOf } from "../durations.js";
 import type { Limit, Observation } from "../types.js";
-import { contains, ERRORS, type Provider, select, strings } from "./profile.js";
+import { contains, select, strings } from "./paths.js";
+import { ERRORS, type Provider } from "./profile.js";
 import { DAY_MS, duration, HOUR_MS, MINUTE_MS, rfc3339, seconds } from "./times.js";
 
 const RESET_MS_MIN = 1000;

@@ -3,7 +3,8 @@
 import { PROVIDERS } from "../data.generated.js";
 import type { Feedback } from "../types.js";
 import { isObject } from "../validate.js";
-import { contains, counts, ERRORS, type Provider, selector } from "./profile.js";
+import { contains, counts, selector } from "./paths.js";
+import { ERRORS, type Provider } from "./profile.js";
 import { errorDelay, type Head } from "./quotas.js";
 import { DAY_MS, httpDate, milliseconds, seconds } from "./times.js";
 

@@ -4,17 +4,15 @@ import { Buffer } from "node:buffer";
 import { isObject } from "../validate.js";
 import { modelIn, outputWeight } from "./bedrock.js";
 import type { Body } from "./body.js";
+import { counts, select, strings } from "./paths.js";
 import {
   BILLING,
-  counts,
   decodedPath,
   ESTIMATE,
   type Format,
   formatOf,
   type Provider,
   type Reservation,
-  select,
-  strings,
   tokens,
   USAGE,
 } from "./profile.js";

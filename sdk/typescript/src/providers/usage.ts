@@ -11,7 +11,8 @@ import { parseJson } from "../transport.js";
 import { isObject } from "../validate.js";
 import { Frames, STREAM_TYPE } from "./bedrock.js";
 import { type Bill, ROOTS } from "./bill.js";
-import { ERRORS, firstSum, select, selector, tokens, USAGE, withParts } from "./profile.js";
+import { firstSum, select, selector } from "./paths.js";
+import { ERRORS, outputIn, tokens, totalIn, USAGE, withParts } from "./profile.js";
 import { errorIn } from "./rejections.js";
 import type { Endpoint } from "./request.js";
 
@@ -24,6 +25,10 @@ const USAGE_OBJECTS_MAX = 64;
 /** Keeps the sum of input and output within the largest load. */
 const COUNT_MAX = 2 ** 52;
 const usageObjects = selector(ROOTS);
+const fullUsages = selector(USAGE.roots);
+const inputUsages = selector(USAGE.input_only_roots);
+const inputIn = withParts(USAGE.input);
+const cachedIn = firstSum(USAGE.cached);
 const KEYS = new Set([...ROOTS, ...ERRORS.roots].map((path) => path.split(".").at(-1)));
 /** Matches the lines that may have more than text. */
 const URGENT = new RegExp(`"(?:${[...KEYS].join("|")})"(?!: ?null)|\\[DONE]`);
@@ -56,7 +61,7 @@ export class Meter {
   finished = false;
   readonly isStream: boolean;
   readonly #frames: Frames | undefined;
-  readonly #textsOf: (event: unknown) => unknown[];
+  readonly #textPaths: string[];
   readonly #decoder = new StringDecoder();
   #deferred = "";
   /** The body or the current line. */
@@ -76,7 +81,7 @@ export class Meter {
   ) {
     this.isStream = framing !== "body";
     this.#frames = framing === "frames" ? new Frames() : undefined;
-    this.#textsOf = selector((this.isStream && endpoint.format?.stream_text) || []);
+    this.#textPaths = (this.isStream && endpoint.format?.stream_text) || [];
   }
 
   /** The tokens of text since the stream last reported its output. Known after `finish`. */
@@ -199,7 +204,8 @@ export class Meter {
     const { input, output }: Used = hasUsage ? usageOf(this.endpoint, event) : {};
     this.reported.input = input ?? this.reported.input;
     let bytes = 0;
-    for (const text of this.#textsOf(event)) if (typeof text === "string") bytes += Buffer.byteLength(text);
+    for (const text of select(event, ...this.#textPaths))
+      if (typeof text === "string") bytes += Buffer.byteLength(text);
     if (output !== undefined) {
       this.reported.output = output;
       this.#takeDeferred();
@@ -225,15 +231,14 @@ function lastUsage(tail: string): unknown {
 }
 
 function usageOf(endpoint: Endpoint, event: unknown): Used {
-  const first = (roots: string[]) =>
-    select(event, ...roots).flatMap((usage) => read(endpoint, usage) ?? [])[0];
-  return first(USAGE.roots) ?? { input: first(USAGE.input_only_roots)?.input };
+  const first = (usages: unknown[]) => usages.map((usage) => read(endpoint, usage)).find(Boolean);
+  return first(fullUsages(event)) ?? { input: first(inputUsages(event))?.input };
 }
 
 /** Reads a usage object. Returns undefined if it has no count. */
 function read({ kind, provider }: Endpoint, usage: unknown): Used | undefined {
-  let [input, output] = [withParts(usage, USAGE.input), withParts(usage, USAGE.output)];
-  const total = firstSum(usage, USAGE.total);
+  let [input, output] = [inputIn(usage), outputIn(usage)];
+  const total = totalIn(usage);
   if (input === undefined && output === undefined) {
     if (total === undefined) return undefined;
     if (kind !== "generate") input = total;
@@ -241,7 +246,7 @@ function read({ kind, provider }: Endpoint, usage: unknown): Used | undefined {
   // Some providers count reasoning or audio only in the total.
   if (input !== undefined && total !== undefined && total >= input)
     output = Math.max(output ?? 0, total - input);
-  const free = provider.counts_cached ? 0 : (firstSum(usage, USAGE.cached) ?? 0);
+  const free = provider.counts_cached ? 0 : (cachedIn(usage) ?? 0);
   return {
     input: input && Math.min(Math.max(input - free, 0), COUNT_MAX),
     output: output && Math.min(output, COUNT_MAX),

@@ -1,7 +1,8 @@
 /** Requests that are paid for although their load does not show it, such as speech or a new batch. */
 
 import type { Body } from "./body.js";
-import { BILLING, ESTIMATE, select, strings } from "./profile.js";
+import { select, strings } from "./paths.js";
+import { BILLING, ESTIMATE } from "./profile.js";
 
 export interface WorkRule {
   paths: string[];
