@@ -8,8 +8,6 @@ The CPU time includes the release, and the caller's sleep between calls.
 distance: whole calls, one after another, to another region's resource and to a global one whose leader is in
 another region. Three regions of three nodes are 120 ms apart. Needs root.
 
-stream: the CPU time for a stream of 2,000 chunks through the OpenAI SDK, with and without install and prices.
-
 share: the fast grants of the OpenAI preset at half its quota.
 
 backlog: 10,000 waiters in one process, with on_unavailable "allow" and the node 80 ms away.
@@ -19,8 +17,7 @@ A missed target is reported, and does not change the exit code.
 
 # Each caller is a worker process with the arguments KIND URL RESOURCE. It reads a number per line, and
 # responds with a line of JSON. A latency worker makes that many calls. A backlog worker starts that
-# many waiters at the first line, and reports its totals at every line. A stream worker reads that
-# many streams from PROVIDER_URL.
+# many waiters at the first line, and reports its totals at every line.
 
 from __future__ import annotations
 
@@ -30,7 +27,6 @@ import itertools
 import json
 import os
 import runpy
-import select
 import shutil
 import signal
 import statistics
@@ -40,7 +36,8 @@ import time
 import urllib.error
 import urllib.request
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -50,23 +47,20 @@ import fast_share
 import peers
 import servers
 import systems
+import workers
 from targets import Target, print_table, print_targets
+from workers import PYTHON_SDK, TYPESCRIPT_SDK
 
 sys.path.insert(0, str(servers.ROOT / "tests" / "testnet"))
 
 from launcher.namespaced import across_regions
 
-PYTHON_SDK, TYPESCRIPT_SDK = (
-    servers.ROOT / "sdk" / "python",
-    servers.ROOT / "sdk" / "typescript",
-)
 Relay = runpy.run_path(str(PYTHON_SDK / "tests" / "relay.py"))["Relay"]
-provider = runpy.run_path(str(PYTHON_SDK / "examples" / "provider.py"))
 PYTHON = (PYTHON_SDK / ".venv" / "bin" / "python", PYTHON_SDK / "bench" / "caller.py")
 NODE = ("node", TYPESCRIPT_SDK / "build" / "bench" / "caller.js")
 # Thousands of threads start several times as fast on one core, and cannot starve the machine.
 ONE_CORE = ("nice", "taskset", "--cpu-list", max(os.sched_getaffinity(0)))
-PARTS = ("latency", "distance", "stream", "share", "backlog")
+PARTS = ("latency", "distance", "share", "backlog")
 CALLS = 200
 # Enough for a node to reserve a block again.
 WARM_UP_CALLS = 40
@@ -79,17 +73,12 @@ HIGH_QUOTAS = ("--rpm", "60000000", "--tpm", "600000000000")
 DISTANCE_MS = 120
 DISTANT_CALLS_PER_ROUND = 6
 ROUND_TRIPS_MAX = {"regional": 1.2, "global": 2.3}
-CHUNKS, STREAMS = 2000, 12
 WAITERS = 10_000
 ROUND_TRIP_S = 0.08
 QUOTA_PER_S = 20
 FILL_S_MAX = 30
-# A worker that takes longer to respond is stopped. Thousands of threads can stall the whole machine.
-RESPONSE_S_MAX = 30
 # Longer than the 15 s after which the server drops a waiter that is not polled.
 BACKLOG_S = 20
-
-Ask = Callable[[int], dict[str, Any]]
 
 
 @dataclass(frozen=True)
@@ -131,11 +120,6 @@ BACKLOGS = (
     Caller(TYPESCRIPT.name, (*NODE, "backlog")),
     Caller(BLOCKING.name, (*ONE_CORE, *PYTHON, "backlog-blocking")),
 )
-STREAM_CALLERS = (
-    Caller(ASYNCIO.name, (*PYTHON, "stream-{}-asyncio")),
-    Caller(BLOCKING.name, (*PYTHON, "stream-{}-blocking")),
-    Caller(TYPESCRIPT.name, (*NODE, "stream-{}")),
-)
 
 Samples = dict[tuple[Caller, str], list[Sample]]
 
@@ -146,29 +130,8 @@ def install() -> None:
     subprocess.run([TYPESCRIPT_SDK / "check.sh", "bench"], check=True, stdout=sys.stderr)
 
 
-@contextlib.contextmanager
-def worker(caller: Caller, url: str, resource: str, **variables: str) -> Iterator[Ask]:
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("RATEQUEUE_")}
-    command = [*map(str, caller.command), url, resource]
-    with subprocess.Popen(
-        command,
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-        env=environment | variables,
-    ) as process:
-
-        def ask(number: int) -> dict[str, Any]:
-            assert process.stdin and process.stdout
-            print(number, file=process.stdin, flush=True)
-            if not select.select([process.stdout], [], [], RESPONSE_S_MAX)[0]:
-                raise TimeoutError(f"{caller.name}: no response from the worker within {RESPONSE_S_MAX} s")
-            return dict(json.loads(process.stdout.readline() or sys.exit(f"the worker of {caller.name} failed")))
-
-        try:
-            yield ask
-        finally:
-            process.kill()
+def worker(caller: Caller, url: str, resource: str, **variables: str) -> AbstractContextManager[workers.Worker]:
+    return workers.start(caller.name, (*caller.command, url, resource), **variables)
 
 
 def create_preset(binary: Path, url: str, name: str, *flags: str) -> None:
@@ -200,19 +163,19 @@ def measure_latency(binary: Path, rounds: int, baseline: Caller | None) -> Sampl
             str(cluster.leader()[1]),
             str(stack.enter_context(peers.redis()).leader()[1]),
         )
-        workers = {}
+        running = {}
         for caller in (*CALLERS, baseline) if baseline else CALLERS:
             for mode in caller.modes:
                 url = redis if mode == "redis" else leader if caller in (SOCKET, NODE_HTTP) else ",".join(urls)
                 variables = BACKGROUND if mode == "background" else {}
-                workers[caller, mode] = stack.enter_context(worker(caller, url, mode, **variables))
+                running[caller, mode] = stack.enter_context(worker(caller, url, mode, **variables))
         # The first round lets the runtimes load and compile their code.
         for number in range(rounds + 1):
             print(
                 f"round {number} of {rounds}" if number else "warming up",
                 file=sys.stderr,
             )
-            for row, ask in workers.items():
+            for row, ask in running.items():
                 ask(WARM_UP_CALLS)
                 turn = ask(CALLS)
                 p50_ms, whole_ms, cpu_ms = (
@@ -288,61 +251,6 @@ def distance_targets(binary: Path, rounds: int) -> Iterator[Target]:
                 f"<= {most}",
                 f"{trips:.2f}: {background_ms:.0f} ms instead of {waiting_ms:.0f}",
                 trips <= most,
-            )
-
-
-def stream_reply() -> dict[str, object]:
-    def event(**fields: object) -> str:
-        chunk = {
-            "id": "chatcmpl-1",
-            "object": "chat.completion.chunk",
-            "created": 1,
-            "model": "m",
-            **fields,
-        }
-        return f"data: {json.dumps(chunk)}\n\n"
-
-    text = event(
-        choices=[{"index": 0, "delta": {"content": "abc "}, "finish_reason": None}],
-        usage=None,
-    )
-    usage = event(choices=[], usage={"prompt_tokens": 1, "completion_tokens": CHUNKS})
-    chunks = [{"text": each} for each in [*[text] * CHUNKS, usage, "data: [DONE]\n\n"]]
-    return {
-        "status": 200,
-        "headers": {"content-type": "text/event-stream"},
-        "chunks": chunks,
-    }
-
-
-def stream_targets(binary: Path, rounds: int) -> Iterator[Target]:
-    with clusters.cluster(binary) as cluster, provider["serving"]() as mock:
-        url, account = f"http://{cluster.places[0]}", provider["Account"](mock)
-        create_preset(binary, url, "priced", "--price", "input=2.50,output=10,cache_read=2.50")
-
-        def start(caller: Caller, mode: str) -> contextlib.AbstractContextManager[Ask]:
-            command = (*caller.command[:-1], str(caller.command[-1]).format(mode))
-            return worker(
-                Caller(caller.name, command),
-                url,
-                "priced",
-                PROVIDER_URL=f"{account.url}/v1",
-            )
-
-        def cpu_ms(ask: Ask) -> float:
-            account.reset(script=[stream_reply()] * STREAMS)
-            return float(1000 * ask(STREAMS)["cpu"] / STREAMS)
-
-        for caller in STREAM_CALLERS:
-            with start(caller, "plain") as plain, start(caller, "install") as installed:
-                pairs = [(cpu_ms(plain), cpu_ms(installed)) for _ in range(rounds + 1)][1:]
-            value = statistics.median(limited / alone for alone, limited in pairs)
-            figure = f"{value:.2f} of {statistics.median(alone for alone, _ in pairs):.0f} ms"
-            yield Target(
-                f"{caller.name}: CPU of a stream with install, relative to without",
-                "<= 1.25",
-                figure,
-                value <= 1.25,
             )
 
 
@@ -430,8 +338,6 @@ def main() -> None:
             targets += distance_targets(binary, args.rounds)
         else:
             print("distance: skipped, because it needs root", file=sys.stderr)
-    if "stream" in args.only:
-        targets += stream_targets(binary, args.rounds)
     if "share" in args.only:
         targets += fast_share.targets(binary)
     if "backlog" in args.only:

@@ -18,7 +18,6 @@ from ratequeue.aio import AsyncClient
 
 LOAD = 2000
 INTERVAL = 0.005
-CHAT: dict[str, Any] = {"model": "m", "messages": [{"role": "user", "content": "Hi"}], "stream": True}
 PEER_QUOTA = "1000000000000/minute"
 
 Entered = Callable[[bool], None]
@@ -54,39 +53,6 @@ class Turn:
         print(json.dumps({**times, "fast": self._fast, "cpu": cpu}), flush=True)
 
 
-def sdk_options(kind: str, url: str, resource: str) -> dict[str, Any]:
-    provider = os.environ["PROVIDER_URL"]
-    if "install" in kind:
-        ratequeue.install({provider: resource}, base_url=url)
-    return {"base_url": provider, "api_key": "mock"}
-
-
-def stream_call(kind: str, url: str, resource: str) -> Callable[[Entered], None]:
-    import openai
-
-    sdk = openai.OpenAI(**sdk_options(kind, url, resource))
-
-    def read(entered: Entered) -> None:
-        for _ in sdk.chat.completions.create(**CHAT):
-            pass
-        entered(False)
-
-    return read
-
-
-def async_stream_call(kind: str, url: str, resource: str) -> Callable[[Entered], Awaitable[None]]:
-    import openai
-
-    sdk = openai.AsyncOpenAI(**sdk_options(kind, url, resource))
-
-    async def read(entered: Entered) -> None:
-        async for _ in await sdk.chat.completions.create(**CHAT):
-            pass
-        entered(False)
-
-    return read
-
-
 async def async_call(kind: str, url: str, resource: str) -> Callable[[Entered], Awaitable[None]]:
     if kind == "asyncio":
         client = AsyncClient(url.split(","))
@@ -96,8 +62,6 @@ async def async_call(kind: str, url: str, resource: str) -> Callable[[Entered], 
                 entered(lease.fast)
 
         return acquire
-    if kind.startswith("stream"):
-        return async_stream_call(kind, url, resource)
     if kind == "limits-asyncio":
         import limits.aio
 
@@ -136,8 +100,6 @@ def blocking_call(kind: str, url: str, resource: str) -> Callable[[Entered], Non
                 entered(lease.fast)
 
         return acquire
-    if kind.startswith("stream"):
-        return stream_call(kind, url, resource)
     import limits
 
     limiter = limits.strategies.FixedWindowRateLimiter(limits.storage.RedisStorage(url))

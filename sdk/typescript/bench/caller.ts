@@ -52,21 +52,6 @@ function flexible(): Call {
   return (entered) => limiter.consume(resource, LOAD).then(() => entered(false));
 }
 
-/** Reads a whole chat stream from `PROVIDER_URL` through the OpenAI SDK. */
-async function stream(isInstalled: boolean): Promise<Call> {
-  const baseURL = process.env.PROVIDER_URL;
-  if (!baseURL) throw new Error("PROVIDER_URL is not set");
-  if (isInstalled) new RateQueue({ url }).install({ [baseURL]: resource });
-  const { OpenAI } = await import("openai-current");
-  const { completions } = new OpenAI({ apiKey: "bench", baseURL, maxRetries: 0 }).chat;
-  const messages = [{ role: "user" as const, content: "Hi" }];
-  const request = { model: "m", messages, stream: true as const, stream_options: { include_usage: true } };
-  return async (entered) => {
-    for await (const _ of await completions.create(request));
-    entered(false);
-  };
-}
-
 async function measure(call: Call, calls: number): Promise<object> {
   const latencies: number[] = [];
   const wholeCalls: number[] = [];
@@ -96,14 +81,8 @@ function backlog(waiters: number): () => object {
   return () => ({ ...counts, cpu: cpuSeconds(), time: performance.now() / 1000 });
 }
 
-const CALLERS: Record<string, () => Call | Promise<Call>> = {
-  client,
-  bare,
-  flexible,
-  "stream-plain": () => stream(false),
-  "stream-install": () => stream(true),
-};
-const call = await CALLERS[kind]?.();
+const CALLERS: Record<string, () => Call> = { client, bare, flexible };
+const call = CALLERS[kind]?.();
 let report: (() => object) | undefined;
 for await (const line of createInterface(process.stdin)) {
   if (!call) report ??= backlog(Number(line));
