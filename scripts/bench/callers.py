@@ -42,14 +42,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import client_workers
 import clusters
 import fast_share
 import peers
 import servers
 import systems
-import workers
+from client_workers import PYTHON_SDK, TYPESCRIPT_SDK
 from targets import Target, print_table, print_targets
-from workers import PYTHON_SDK, TYPESCRIPT_SDK
 
 sys.path.insert(0, str(servers.ROOT / "tests" / "testnet"))
 
@@ -130,8 +130,8 @@ def install() -> None:
     subprocess.run([TYPESCRIPT_SDK / "check.sh", "bench"], check=True, stdout=sys.stderr)
 
 
-def worker(caller: Caller, url: str, resource: str, **variables: str) -> AbstractContextManager[workers.Worker]:
-    return workers.start(caller.name, (*caller.command, url, resource), **variables)
+def worker(caller: Caller, url: str, resource: str, **variables: str) -> AbstractContextManager[client_workers.Worker]:
+    return client_workers.start(caller.name, (*caller.command, url, resource), **variables)
 
 
 def create_preset(binary: Path, url: str, name: str, *flags: str) -> None:
@@ -163,19 +163,19 @@ def measure_latency(binary: Path, rounds: int, baseline: Caller | None) -> Sampl
             str(cluster.leader()[1]),
             str(stack.enter_context(peers.redis()).leader()[1]),
         )
-        running = {}
+        workers = {}
         for caller in (*CALLERS, baseline) if baseline else CALLERS:
             for mode in caller.modes:
                 url = redis if mode == "redis" else leader if caller in (SOCKET, NODE_HTTP) else ",".join(urls)
                 variables = BACKGROUND if mode == "background" else {}
-                running[caller, mode] = stack.enter_context(worker(caller, url, mode, **variables))
+                workers[caller, mode] = stack.enter_context(worker(caller, url, mode, **variables))
         # The first round lets the runtimes load and compile their code.
         for number in range(rounds + 1):
             print(
                 f"round {number} of {rounds}" if number else "warming up",
                 file=sys.stderr,
             )
-            for row, ask in running.items():
+            for row, ask in workers.items():
                 ask(WARM_UP_CALLS)
                 turn = ask(CALLS)
                 p50_ms, whole_ms, cpu_ms = (

@@ -27,10 +27,10 @@ from functools import partial
 from pathlib import Path
 
 import sdk_rig
+from client_workers import PYTHON_SDK, TYPESCRIPT_SDK
 from launcher import Failed, end_on_signals
 from sdk_shapes import FIXED, LONG_PROMPT, SHORT_CHATS, Chat, Shape, draw
 from targets import print_table
-from workers import PYTHON_SDK, TYPESCRIPT_SDK
 
 CLIENTS = ("blocking", "asyncio", "typescript", "proxy")
 # Each limits the short chat in another way than a plain `install`.

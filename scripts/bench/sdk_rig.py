@@ -19,8 +19,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+import client_workers
 import clusters
-import workers
 from launcher import Failed, Node, eventually, run, running, serve
 from sdk_provider import REQUESTS, TOKENS, Provider
 from sdk_shapes import Shape
@@ -51,7 +51,7 @@ class Side:
     """One way to make a call."""
 
     setup: str
-    worker: workers.Worker
+    worker: client_workers.Worker
     timed_pid: int
     calls: int = 0
 
@@ -86,7 +86,7 @@ class Rig:
                 proxy_pid, line = stack.enter_context(running(proxy, until="\n", env=env, stop=signal.SIGKILL))
                 url = "http://" + re.findall(r"127\.0\.0\.1:\d+", line)[0]
             arguments = (*command, "alone" if proxy_pid else setup, url)
-            worker = stack.enter_context(workers.start(setup, arguments, **variables))
+            worker = stack.enter_context(client_workers.start(setup, arguments, **variables))
             yield Side(setup, worker, proxy_pid or worker.process.pid)
 
     def time(self, side: Side, calls: int) -> float:
