@@ -13,6 +13,7 @@ import { detect, detectForTokens, formatOf, providerNamed } from "../src/provide
 import { Endpoint } from "../src/providers/request.js";
 import { rejectsUsage, UsageFilter, withUsage } from "../src/providers/stream-usage.js";
 import { termsOf } from "../src/providers/terms.js";
+import { shortenVectors } from "../src/providers/vectors.js";
 import { rejection } from "../src/rejection.js";
 import { conformance } from "./harness.js";
 
@@ -153,6 +154,43 @@ test("usage", () => {
     const { used } = reportOf({ ...each, headers: JSON_TYPE }, [Buffer.from(expanded(each.body))]);
     assert.deepEqual(used, each.used, label(each));
   }
+});
+
+test("embeddings keep their usage, tier and model, wherever their chunks end", () => {
+  const numbers = Array.from({ length: 300 }, (_, n) => Math.sin(n) / 10 ** (n % 9));
+  const base64 = Buffer.from(new Float32Array(numbers).buffer).toString("base64");
+  const usage = { prompt_tokens: 7, total_tokens: 7 };
+  const vectors = [
+    numbers,
+    [numbers, numbers],
+    base64,
+    `${base64}"${base64}\\`,
+    `${base64}, 1, 2, "usage": {}`,
+  ];
+  for (const embedding of vectors) {
+    const data = [{ embedding, index: 0 }, { embedding }];
+    for (const body of [
+      { data, model: "m[1, 2, 3]", service_tier: "flex", usage },
+      { model: "m[1, 2, 3]", usage, data, service_tier: "flex", last: [{ usage: { prompt_tokens: 1 } }] },
+    ]) {
+      for (const [indent, length] of [0, 2].flatMap((each) =>
+        [1, 257, 1000, 1 << 20].map((n) => [each, n] as const),
+      )) {
+        const { plan } = attemptOf({ provider: "openai", path: "/embeddings" }, "{}");
+        const attempt = new Attempt({ ...plan, isPriced: true });
+        attempt.receive(200, new Headers(JSON_TYPE));
+        const bytes = Buffer.from(JSON.stringify(body, null, indent));
+        for (let at = 0; at < bytes.length; at += length)
+          attempt.meter?.push(bytes.subarray(at, at + length));
+        attempt.finish("eof");
+        assert.deepEqual(
+          [attempt.charge().billed, attempt.bill?.model],
+          [{ input: 0, flex_input: 7 }, body.model],
+        );
+      }
+    }
+  }
+  assert.ok(shortenVectors(JSON.stringify([numbers, base64])).length < 150);
 });
 
 test("streams, whole and byte by byte", () => {

@@ -15,6 +15,7 @@ import { firstSum, select, selector } from "./paths.js";
 import { ERRORS, outputIn, tokens, totalIn, USAGE, withParts } from "./profile.js";
 import { errorIn } from "./rejections.js";
 import type { Endpoint } from "./request.js";
+import { shortenVectors } from "./vectors.js";
 
 /** The largest JSON body or stream line that is parsed, in UTF-16 units. */
 const TEXT_MAX = 16 << 20;
@@ -118,7 +119,8 @@ export class Meter {
     }
     let text = this.#decoder.write(Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength));
     if (!this.started && !this.#buffer) text = text.replace(/^\ufeff/, "");
-    if (!this.isStream) return void this.#append(text);
+    const hasVectors = this.endpoint.kind === "embed" && this.status < 300;
+    if (!this.isStream) return void this.#append(hasVectors ? shortenVectors(text) : text);
     text = text.replaceAll("\r", "\n");
     const end = text.lastIndexOf("\n") + 1;
     const start = this.#buffer ? text.indexOf("\n") + 1 : 0;
