@@ -1,6 +1,5 @@
 /** A request as its provider sees it: its endpoint, its model and the size of its prompt. */
 
-import { Buffer } from "node:buffer";
 import { isObject } from "../validate.js";
 import { modelIn, outputWeight } from "./bedrock.js";
 import type { Body } from "./body.js";
@@ -16,6 +15,7 @@ import {
   tokens,
   USAGE,
 } from "./profile.js";
+import { sizeOf } from "./size.js";
 import { type PaidWork, WORK_RULES, type WorkRule, workOf } from "./work.js";
 
 /** The properties of a request that its estimate depends on. */
@@ -113,12 +113,11 @@ export class Endpoint {
     if (!isObject(json))
       return { measured: tokens(bytes), maximum: undefined, cached: false, hiddenInput: false, weight };
 
-    const text = measure(select(json, ...format.input), false);
-    const schemas = measure(select(json, ...format.schemas), true);
+    const size = sizeOf(json, format);
     return {
-      measured: tokens(text.bytes + schemas.bytes),
+      measured: tokens(size.bytes),
       maximum: this.#maximum(json),
-      cached: !provider.counts_cached && (text.marked || schemas.marked || hasCacheMarker(json)),
+      cached: !provider.counts_cached && size.marked,
       hiddenInput: select(json, ...format.hidden_input).length > 0,
       background: json[BILLING.background_key] === true,
       weight,
@@ -136,39 +135,4 @@ function endsWith(path: string, end: string): boolean {
   if (!end.endsWith("/*")) return path.endsWith(end);
   const last = path.lastIndexOf("/") + 1;
   return last < path.length && path.endsWith(end.slice(0, -1), last);
-}
-
-function hasCacheMarker(object: Record<string, unknown>): boolean {
-  return object[ESTIMATE.cache_key] != null;
-}
-
-/**
- * Returns the bytes of prompt in JSON values, and whether they have a cache marker. Encoded media
- * is capped, because it is not billed by its length. The model sees all of a schema, including its
- * keys. The loop is iterative because the input may be deeply nested.
- */
-function measure(roots: unknown[], isSchema: boolean): { bytes: number; marked: boolean } {
-  let bytes = 0;
-  let marked = false;
-  const stack = roots.map((value): [value: unknown, isBinary: boolean] => [value, false]);
-  for (let next = stack.pop(); next; next = stack.pop()) {
-    const [value, isBinary] = next;
-    if (typeof value === "string") {
-      const isCapped = !isSchema && (isBinary || value.startsWith("data:"));
-      bytes += Math.min(Buffer.byteLength(value), isCapped ? ESTIMATE.binary_bytes : Infinity);
-    } else if (Array.isArray(value)) {
-      for (const element of value) {
-        if (typeof element === "number") bytes += ESTIMATE.bytes_per_token;
-        else stack.push([element, false]);
-      }
-    } else if (isObject(value)) {
-      marked ||= hasCacheMarker(value);
-      for (const [key, member] of Object.entries(value)) {
-        if (isSchema) bytes += Buffer.byteLength(key);
-        else if (ESTIMATE.skip_keys.includes(key)) continue;
-        stack.push([member, value.type !== "text" && ESTIMATE.binary_keys.includes(key)]);
-      }
-    }
-  }
-  return { bytes, marked };
 }
