@@ -48,8 +48,8 @@ export class Estimator {
   /** Returns the earmark and the required prices of an acquire. `lane` is encoded. */
   terms(candidates: readonly Candidate[], load: Load, isEstimate: boolean, lane: string): Terms {
     return widest(
-      candidates.map((each) =>
-        termsOf({ ...each, estimates: this.of(each.resource), load, isEstimate }, lane),
+      candidates.map(({ resource, endpoint, prompt, work }) =>
+        termsOf({ resource, endpoint, prompt, work, estimates: this.of(resource), load, isEstimate }, lane),
       ),
     );
   }
@@ -61,16 +61,16 @@ export class Estimator {
   }
 
   /** Returns true if the request can generate more than its estimate. */
-  mayReserve(candidates: readonly Candidate[]): boolean {
-    const load = this.load(candidates);
-    return isTokens(load) && maximumOf(candidates) > load.output;
+  mayReserve(candidates: readonly Candidate[], estimate: Load): boolean {
+    return isTokens(estimate) && maximumOf(candidates) > estimate.output;
   }
 
   /** Returns a load that reserves more of the maximum output than the estimate does, if a resource needs that. */
-  withMaximum(candidates: readonly Candidate[]): Load | undefined {
-    const estimate = this.load(candidates);
+  withMaximum(candidates: readonly Candidate[], estimate: Load): Load | undefined {
     if (!isTokens(estimate)) return undefined;
-    const views = candidates.flatMap(({ resource }) => this.cache.known(resource) ?? []);
+    const views = candidates
+      .map(({ resource }) => this.cache.known(resource))
+      .filter((view) => view !== undefined);
     const reserved = reserve(estimate, maximumOf(candidates), views);
     return reserved.output > estimate.output ? reserved : undefined;
   }

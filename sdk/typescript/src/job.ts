@@ -99,9 +99,13 @@ export function exchangeOf(
 
 /** Acquires from any of the routes. */
 export async function acquire(context: Context, routes: Route[], options: PoolOptions): Promise<Granted> {
-  if (options.load !== undefined || !context.estimator.mayReserve(routes))
-    return acquireEstimate(context, routes, options);
-  return whenRead(context, routes, options, (timed) => acquireMaximum(context, routes, timed));
+  const { estimator } = context;
+  if (options.load !== undefined) return acquireEstimate(context, routes, options, options.load);
+  const estimate = estimator.load(routes);
+  if (!estimator.mayReserve(routes, estimate)) return acquireEstimate(context, routes, options, estimate);
+  return whenRead(context, routes, options, (timed, hasWaited) =>
+    acquireMaximum(context, routes, timed, hasWaited ? estimator.load(routes) : estimate),
+  );
 }
 
 /** Calls `start` once the resources are known, or cannot be read. Under overload, the read counts against the timeout. */
@@ -109,18 +113,18 @@ async function whenRead<T>(
   { estimator, cache, cluster }: Context,
   routes: Route[],
   options: PoolOptions,
-  start: (options: PoolOptions) => Promise<T>,
+  start: (options: PoolOptions, hasWaited: boolean) => Promise<T>,
 ): Promise<T> {
   const resources = resourcesOf(routes);
   // A pool across regions does not wait for the reads of the regions that it only overflows into.
   const first = resources.length === 1 ? resources : cluster.placements.firstMembers(resources);
-  if (first.every((name) => cache.known(name))) return start(options);
+  if (first.every((name) => cache.known(name))) return start(options, false);
   const { cutoff = new Cutoff(resources.join(", "), checkTimeout(options.timeoutMs), cluster.nextOverload) } =
     options;
   const cancel = new Cancellation();
   const unsubscribe = cutoff.watch(cancel, options.signal);
   return estimator.coldStarts
-    .run(resources, cancel, () => start({ ...options, cutoff }))
+    .run(resources, cancel, () => start({ ...options, cutoff }, true))
     .finally(unsubscribe);
 }
 
@@ -129,20 +133,30 @@ function resourcesOf(routes: Route[]): string[] {
 }
 
 /** Reserves the maximum output where needed, unless a lane or a budget could never grant it. */
-async function acquireMaximum(context: Context, routes: Route[], options: PoolOptions): Promise<Granted> {
-  const load = context.estimator.withMaximum(routes);
+async function acquireMaximum(
+  context: Context,
+  routes: Route[],
+  options: PoolOptions,
+  estimate: Load,
+): Promise<Granted> {
+  const load = context.estimator.withMaximum(routes, estimate);
+  if (!load) return acquireEstimate(context, routes, options, estimate);
   try {
-    if (load) return await acquireLoad(context, routes, options, load);
+    return await acquireLoad(context, routes, options, load);
   } catch (error) {
     if (!(error instanceof LoadTooLarge)) throw error;
   }
-  return acquireEstimate(context, routes, options);
+  return acquireEstimate(context, routes, options, context.estimator.load(routes));
 }
 
-/** Acquires the given load, or else the estimate. An estimate that is too large is lowered to the capacity. */
-async function acquireEstimate(context: Context, routes: Route[], options: PoolOptions): Promise<Granted> {
+/** Acquires the application's load, or an estimate. An estimate that is too large is lowered to the capacity. */
+async function acquireEstimate(
+  context: Context,
+  routes: Route[],
+  options: PoolOptions,
+  load: Load,
+): Promise<Granted> {
   const { estimator, cache } = context;
-  let load = options.load ?? estimator.load(routes);
   let isCautious = options.load === undefined && routes.some(({ resource }) => !cache.known(resource));
   for (let lowerings = 0; ; lowerings++) {
     try {

@@ -45,6 +45,7 @@ export function smallCap(view: Resource, maximum: number): number | undefined {
 /** Raises the output of an estimate towards `maximum`, if a resource that may grant it has such a cap. */
 export function reserve({ input, output }: Tokens, maximum: number, views: readonly Resource[]): Tokens {
   const quotas = views.map((view) => (view.feedback?.adaptive ? 0 : (smallCap(view, maximum) ?? 0)));
+  if (!quotas.some(Boolean)) return { input, output };
   // The other limits must not be blocked either, or keep what is not used.
   const bounds = views
     .flatMap(({ limits }) => Object.values(limits))
