@@ -29,14 +29,18 @@ const SHARED = {
 export interface Destination {
   template: string;
   url: URL;
-  headers: Headers;
+  /** The headers that the member sets itself. */
+  own: ReadonlyMap<string, string>;
+  /** All headers. They are copied on demand, because a request goes to few of its pool's members. */
+  headers(): Headers;
 }
 
 /** @internal */
 export class Member {
   readonly #base: URL;
   readonly #path: string;
-  readonly #headers: Headers;
+  readonly #headers: ReadonlyMap<string, string>;
+  readonly #origin: string;
 
   constructor(
     /** The resource name, which may contain `{model}` and `{lane}`. */
@@ -52,45 +56,64 @@ export class Member {
     if (!URL.canParse(baseURL) || !/^https?:/i.test(baseURL))
       throw invalid("baseURL", "an HTTP or HTTPS URL");
     this.#base = new URL(baseURL);
+    this.#origin = this.#base.origin;
     this.#path = this.#base.pathname.replace(/\/+$/, "");
     try {
       if (!Object.values(headers).every((value) => typeof value === "string")) throw new TypeError();
-      this.#headers = new Headers(headers);
+      this.#headers = new Map(new Headers(headers));
     } catch {
       throw invalid("headers", "header names with string values");
     }
   }
 
   get destination(): Destination {
-    const url = new URL(this.#base.origin + this.#path + this.#base.search);
+    const url = new URL(this.#origin + this.#path + this.#base.search);
     url.searchParams.sort();
-    return { template: this.template, url, headers: this.#headers };
+    return {
+      template: this.template,
+      url,
+      own: this.#headers,
+      headers: () => new Headers([...this.#headers]),
+    };
   }
 
   /** Returns the length of the base URL's path if `url` is below it, and -1 otherwise. */
   match(url: URL): number {
-    const isBelow = url.origin === this.#base.origin && `${url.pathname}/`.startsWith(`${this.#path}/`);
+    const isBelow = url.origin === this.#origin && `${url.pathname}/`.startsWith(`${this.#path}/`);
     return isBelow ? this.#path.length : -1;
   }
 
   /** Rewrites a request that was addressed to `source` for this deployment. */
   adopt(source: Member, url: URL, given: Headers, isolate = true): Destination {
-    const target = new URL(
-      this.#base.origin + this.#path + url.pathname.slice(source.#path.length) + url.search,
-    );
-    const headers = new Headers(given);
-    if (source !== this) {
-      for (const name of [...ACCOUNT_HEADERS, "host", ...source.#headers.keys()]) headers.delete(name);
-      for (const name of ["key", ...source.#base.searchParams.keys()]) target.searchParams.delete(name);
-    }
-    if (isolate && source.#base.origin !== this.#base.origin) {
-      for (const name of [...headers.keys()]) if (!SHARED.header.test(name)) headers.delete(name);
-      const query = target.searchParams;
+    const isIsolated = isolate && source.#origin !== this.#origin;
+    let headers: Headers | undefined;
+    return {
+      template: this.template,
+      url: this.#adoptUrl(source, url, isIsolated),
+      own: this.#headers,
+      headers: () => (headers ??= this.#adoptHeaders(source, given, isIsolated)),
+    };
+  }
+
+  #adoptUrl(source: Member, url: URL, isIsolated: boolean): URL {
+    const target = new URL(this.#origin + this.#path + url.pathname.slice(source.#path.length) + url.search);
+    if (!url.search && !this.#base.search) return target;
+    const query = target.searchParams;
+    if (source !== this) for (const name of ["key", ...source.#base.searchParams.keys()]) query.delete(name);
+    if (isIsolated)
       for (const name of [...query.keys()]) if (!SHARED.parameter.test(name)) query.delete(name);
-    }
+    for (const [name, value] of this.#base.searchParams) query.set(name, value);
+    return target;
+  }
+
+  #adoptHeaders(source: Member, given: Headers, isIsolated: boolean): Headers {
+    const headers = new Headers(given);
+    if (source !== this)
+      for (const name of [...ACCOUNT_HEADERS, "host", ...source.#headers.keys()]) headers.delete(name);
+    if (isIsolated)
+      for (const name of [...headers.keys()]) if (!SHARED.header.test(name)) headers.delete(name);
     for (const [name, value] of this.#headers) headers.set(name, value);
-    for (const [name, value] of this.#base.searchParams) target.searchParams.set(name, value);
-    return { template: this.template, url: target, headers };
+    return headers;
   }
 }
 
@@ -107,19 +130,20 @@ export function membersOf(pool: Readonly<Record<string, Deployment>>): Member[] 
  * @internal
  */
 export function checkDistinct(destinations: readonly Destination[]): void {
-  for (const [index, { template, url, headers }] of destinations.entries()) {
-    const twin = destinations.find(
-      (other, at) =>
-        at < index &&
-        other.url.href === url.href &&
-        JSON.stringify([...other.headers]) === JSON.stringify([...headers]),
-    );
+  for (const [index, each] of destinations.entries()) {
+    const twin = destinations.find((other, at) => at < index && areSame(other, each));
     if (!twin) continue;
     throw new ConfigurationError(
-      `The deployments ${twin.template} and ${template} have the same URL and credentials. A pool does not change ` +
+      `The deployments ${twin.template} and ${each.template} have the same URL and credentials. A pool does not change ` +
         "a request's model, so it would call one and bill the other. Use your framework's fallback for another model.",
     );
   }
+}
+
+function areSame(a: Destination, b: Destination): boolean {
+  if (a.url.href !== b.url.href) return false;
+  for (const [name, value] of a.own) if ((b.own.get(name) ?? value) !== value) return false;
+  return JSON.stringify([...a.headers()]) === JSON.stringify([...b.headers()]);
 }
 
 /**

@@ -159,7 +159,7 @@ export class LimitedRequest {
     }
     const [route, forTokens] = [routes[0] as Route, this.#forTokens];
     if (!this.#isPlain || options.load !== undefined) return run(context, route, options, reject);
-    const switched = forTokens && (() => this.#route(sender, route.resource, forTokens, this.outgoing));
+    const switched = forTokens && (() => this.#route(sender, route.resource, forTokens));
     const mayUseTokens = forTokens
       ? (model ?? forTokens.kind) !== undefined
       : model !== undefined && this.#usesModel;
@@ -171,11 +171,11 @@ export class LimitedRequest {
     const { context, members, isolate } = this.policy;
     const { init, url, content } = this.outgoing;
     const source = members.length > 0 ? addressed(members, url) : undefined;
-    if (source) init.headers = source.adopt(source, url, this.#headers).headers;
+    if (source) init.headers = source.adopt(source, url, this.#headers).headers();
     if (!source || !this.#endpoint.kind) {
       // A request that generates nothing may refer to a file or a batch of its deployment.
       const resource = nameOf(source?.template ?? (this.#templates[0] as string));
-      return { routes: [this.#route(sender, resource, this.#endpoint, this.outgoing)], choices: [] };
+      return { routes: [this.#route(sender, resource, this.#endpoint)], choices: [] };
     }
     const body = init.body ?? content ?? null;
     const repeatable = { ...init, method: this.#method, body, signal: this.#signal ?? null };
@@ -184,11 +184,11 @@ export class LimitedRequest {
     checkDistinct(copies);
     const choices = copies.map((moved) => {
       const there = this.#endpointOf(moved.url);
-      const outgoing = {
+      const outgoing = () => ({
         input: moved.url.href,
-        init: { ...repeatable, headers: moved.headers },
+        init: { ...repeatable, headers: moved.headers() },
         url: moved.url,
-      };
+      });
       const named = (name: string) => this.#route(sender, name, there, outgoing);
       const bySource = named(nameOf(moved.template));
       const ownName = nameOf(moved.template, there.model(this.#body));
@@ -197,7 +197,7 @@ export class LimitedRequest {
     return { routes: choices.map((choice) => choice.route), choices };
   }
 
-  #route(sender: Sender, resource: string, endpoint: Endpoint, outgoing: Outgoing): Route {
+  #route(sender: Sender, resource: string, endpoint: Endpoint, outgoing = () => this.outgoing): Route {
     const { context, load } = this.policy;
     const body = this.#body;
     return {
@@ -208,9 +208,9 @@ export class LimitedRequest {
       withUsage: () =>
         context.cluster.settings.isOff
           ? undefined
-          : withUsage(endpoint, outgoing.init.headers ?? this.#headers, body),
+          : withUsage(endpoint, outgoing().init.headers ?? this.#headers, body),
       send: (payer, content) =>
-        sender.send(content ? withContent(outgoing, content) : outgoing, payer && { resource, ...payer }),
+        sender.send(content ? withContent(outgoing(), content) : outgoing(), payer && { resource, ...payer }),
       hasSdkToken: this.#headers.has("x-stainless-lang") && this.#headers.has("authorization"),
       maySkipLease: endpoint.isLimitedSeparately && this.#usesModel && load === undefined,
     };
