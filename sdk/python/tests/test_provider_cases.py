@@ -328,6 +328,18 @@ def test_buffering_is_bounded(headers: dict[str, str], monkeypatch: pytest.Monke
     assert (last.used, first.used) == ({"input": 1, "output": 2}, None)
 
 
+def test_running_totals_are_not_read_one_by_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    reads, read = [], _usage.Tally.read
+    monkeypatch.setattr(_usage.Tally, "read", lambda *args: reads.append(None) or read(*args))
+    events = (
+        {"choices": [{"delta": {"content": f" {n}"}}], "usage": {"prompt_tokens": 9, "completion_tokens": n}}
+        for n in range(1, 1001)
+    )
+    chunks = [f"data: {json.dumps(event)}\n\n".encode() for event in events]
+    assert feedback_of({"provider": "openai"}, STREAM, chunks, "closed").used == {"input": 9, "output": 1000}
+    assert len(reads) < 10
+
+
 def langchain(provider: str) -> AIMessage:
     tokens = {"input_tokens": 100_050, "output_tokens": 20, "total_tokens": 100_070}
     usage = {**tokens, "input_token_details": {"cache_read": 100_000}}

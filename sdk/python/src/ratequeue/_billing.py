@@ -10,7 +10,7 @@ import functools
 import math
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Optional
 
@@ -190,6 +190,20 @@ def warn_if_input_is_free(resource: str, load: Load) -> None:
     """Warns about a priced prompt whose load has dimensions, but none for the input."""
     if isinstance(load, Mapping) and load and load.keys().isdisjoint(_usage.DIMENSIONS_WITH_INPUT):
         warn_once(("free input", resource), "input is not billed on %s: add 'input' to the load", resource)
+
+
+def detail_paths() -> Iterator[str]:
+    """Yields the paths of the values that a bill takes from an event, besides its usage."""
+    rules = data()["billing"]
+    yield from (*_MODEL, *rules["seconds"]["paths"])
+    for rule in rules["qualifiers"]:
+        yield from rule["paths"]
+    for dimension in rules["dimensions"]:
+        for counter in dimension["counters"]:
+            members = [*counter.get("where", ()), *counter.get("unless", ())]
+            members += [counter["field"]] if "field" in counter else []
+            is_whole = not members or not (counter.get("each") or "field" in counter)
+            yield from [counter["path"]] if is_whole else (f"{counter['path']}.{member}" for member in members)
 
 
 def _amount(counter: Mapping[str, Any], root: Any) -> int:

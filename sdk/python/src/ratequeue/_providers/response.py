@@ -10,7 +10,7 @@ from typing import Any, Optional
 from .._billing import Bill
 from .._core.log import warn_once
 from .._usage import Tally, is_last
-from . import bedrock, rejections
+from . import bedrock, rejections, totals
 from .profiles import data, gather, parse, tokens, tree, utf8_length
 from .request import ProviderRequest
 
@@ -57,8 +57,10 @@ class ProviderResponse:
         self._is_clipped = False
         self._text_bytes = 0
         self._is_output_final = False
-        roots = (root for part in ("usage", "billing", "errors") for root in data()[part]["roots"])
-        self._roots = tree(*roots, *data()["usage"]["input_only_roots"])
+        self._last_total: Optional[dict[str, Any]] = None
+        """The latest event, if it reports the output."""
+        self._is_total_unread = False
+        self._roots = tree(*totals.report_paths())
         self._texts = tree(*request.format["stream_text"]) if self.is_stream else {}
 
     @property
@@ -107,6 +109,7 @@ class ProviderResponse:
             for line in lines:
                 if line or self._is_clipped:
                     self._read_line(line)
+        self._read_last_total()
 
     def _read_frames(self) -> None:
         try:
@@ -127,6 +130,7 @@ class ProviderResponse:
         if self.is_stream:
             self._read_events()
             self._read_line(self._buffer)
+            self._read_last_total()
         elif self._is_clipped:
             self._read_tail(self._buffer)
         elif self.reading:
@@ -159,12 +163,26 @@ class ProviderResponse:
     def _read_event(self, event: Any) -> None:
         if not isinstance(event, dict):
             return
-        self.started = True
+        if self._last_total is not None:
+            if totals.supersedes(event, self._last_total):
+                self._last_total, self._is_total_unread = event, True
+                return
+            self._read_last_total()
+        self._count(event)
+
+    def _read_last_total(self) -> None:
+        if self._is_total_unread and self._last_total is not None:
+            self._is_total_unread = False
+            self._count(self._last_total)
+
+    def _count(self, event: dict[str, Any]) -> None:
+        self.started, self._last_total = True, None
         size = 0
         for text in gather(event, self._texts, []):
             size += utf8_length(text) if type(text) is str else 0
         has_only_text = self.is_stream and not gather(event, self._roots, []) and event.get("type") != "error"
         if not has_only_text and self._read_report(event):
+            self._last_total = event if self.is_stream else None
             self._text_bytes = 0
             self._is_output_final = is_last(event) or bool(self.usage.output and not size)
         elif size:
