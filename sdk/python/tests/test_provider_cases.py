@@ -340,6 +340,28 @@ def test_running_totals_are_not_read_one_by_one(monkeypatch: pytest.MonkeyPatch)
     assert len(reads) < 10
 
 
+@pytest.mark.parametrize("indent", [None, 2])
+def test_vectors_are_not_parsed_but_all_other_members_are(indent: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    parsed: list[bytes] = []
+    monkeypatch.setattr(response, "parse", lambda text: parsed.append(text) or profiles.parse(text))
+    vectors = [{"embedding": [-0.125] * 1536}] * 10
+    usage = {"prompt_tokens": 7, "notes": ["[" + "x" * 300, "x" * 300 + "]"]}
+    body = {"model": "m[1m]", "data": vectors, "service_tier": "flex", "matrix": [[1] * 500] * 2, "usage": usage}
+    reader = response.ProviderResponse(
+        request_of({"provider": "openai", "path": "/v1/embeddings"}), 200, JSON, True, True
+    )
+    reader.feed(json.dumps(body, indent=indent).encode())
+    reader.finish(eof=True)
+    assert reader.bill is not None
+    assert (reader.usage.input, reader.bill.model, reader.bill.service_tier, reader.bill.usage) == (
+        7,
+        "m[1m]",
+        "flex",
+        usage,
+    )
+    assert sum(map(len, parsed)) < 2000
+
+
 def langchain(provider: str) -> AIMessage:
     tokens = {"input_tokens": 100_050, "output_tokens": 20, "total_tokens": 100_070}
     usage = {**tokens, "input_token_details": {"cache_read": 100_000}}

@@ -20,6 +20,8 @@ TAIL = 64 << 10
 """Bytes at the end of a larger one that are searched for its usage."""
 BATCH_BYTES = 32 << 10
 """Bytes of a stream that are parsed together, which is several times as fast. Only the first event is needed at once."""
+VECTOR_BYTES_MIN = 256
+"""Size from which an array of numbers is left out of a response of embeddings before that is parsed."""
 _DONE = (b"[DONE]\n", b"[DONE]\n\n", b"[DONE]\r\n", b"[DONE]\r\n\r\n")
 _USAGE = re.compile(r'"(usage|usageMetadata)"\s*:\s*(?={)')
 
@@ -134,7 +136,8 @@ class ProviderResponse:
         elif self._is_clipped:
             self._read_tail(self._buffer)
         elif self.reading:
-            body = parse(bytes(self._buffer))
+            embeds = self._request.has_prompt and not self._request.generates and self.status < 300
+            body = parse(_without_vectors(self._buffer) if embeds else bytes(self._buffer))
             for event in body if isinstance(body, list) else [body]:
                 self._read_event(event)
         self._buffer.clear()
@@ -200,3 +203,16 @@ class ProviderResponse:
         if self.bill is not None:
             self.bill.read(event, request.generates, is_body=not self.is_stream)
         return self.usage.output_reports > reports
+
+
+def _without_vectors(body: bytearray) -> bytes:
+    """Empties the long arrays of numbers in JSON text, which would take as long to parse as the SDK's whole call."""
+    parts, kept, searched = [], 0, 0
+    while (end := body.find(b"]", searched)) >= 0:
+        start = body.rfind(b"[", searched, end) + 1
+        # Text without a quote has no members, and does not leave the string that it may be in.
+        if start and end - start >= VECTOR_BYTES_MIN and body.find(b'"', start, end) < 0:
+            parts.append(body[kept:start])
+            kept = end
+        searched = end + 1
+    return b"".join([*parts, body[kept:] if kept else body])
