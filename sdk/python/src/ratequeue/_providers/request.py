@@ -176,22 +176,28 @@ def _measure(values: Iterable[Any], schema: bool) -> tuple[int, bool]:
     Encoded media is capped, because it is not billed by its length. The model sees all of a schema, including its keys.
     """
     rules = data()["estimate"]
-    size, marked = 0, False
-    pending: list[tuple[Any, bool]] = [(value, False) for value in values]
-    while pending:
-        value, binary = pending.pop()
-        if isinstance(value, str):
-            capped = binary or (not schema and value.startswith("data:"))
-            size += min(utf8_length(value), rules["binary_bytes"]) if capped else utf8_length(value)
-        elif isinstance(value, list):
-            size += rules["bytes_per_token"] * sum(type(element) in (int, float) for element in value)
-            pending.extend((element, False) for element in value)
-        elif isinstance(value, dict):
-            marked = marked or value.get(rules["cache_key"]) is not None
-            if schema:
-                size += sum(map(utf8_length, value))
-                pending.extend((member, False) for member in value.values())
-            else:
-                binary_keys = () if value.get("type") == "text" else rules["binary_keys"]
-                pending.extend((value[key], key in binary_keys) for key in value if key not in rules["skip_keys"])
+    cap, cache_key = rules["binary_bytes"], rules["cache_key"]
+    skip_keys, binary_keys = ((), ()) if schema else (set(rules["skip_keys"]), set(rules["binary_keys"]))
+    size, marked, pending = 0, False, list(values)
+    # The list grows while it is read.
+    for value in pending:
+        if type(value) is str:
+            length = utf8_length(value)
+            size += cap if length > cap and not schema and value.startswith("data:") else length
+        elif type(value) is dict:
+            marked = marked or value.get(cache_key) is not None
+            size += utf8_length("".join(value)) if schema else 0
+            for key, member in value.items():
+                if key in binary_keys and type(member) is str and value.get("type") != "text":
+                    size += min(utf8_length(member), cap)
+                elif key not in skip_keys:
+                    pending.append(member)
+        elif type(value) is list:
+            # Token ids are counted without a step for each.
+            kinds = list(map(type, value))
+            numbers = kinds.count(int)
+            if numbers < len(value):
+                numbers += kinds.count(float)
+                pending += value
+            size += rules["bytes_per_token"] * numbers
     return size, marked
