@@ -9,7 +9,6 @@ from __future__ import annotations
 import functools
 import math
 import re
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Optional
@@ -18,7 +17,7 @@ from . import _usage
 from ._core.feedback import Feedback
 from ._core.log import warn_once
 from ._core.wire import DIMENSION_LENGTH_MAX, DIMENSIONS_MAX, LOAD_MAX, Load, total
-from ._providers.profiles import COUNT_MAX, data, select, tokens
+from ._providers.profiles import COUNT_MAX, data, members, select, tokens
 
 Billed = Mapping[str, int]
 NOTHING: Billed = {"input": 0}
@@ -39,7 +38,8 @@ class Items:
 
     @property
     def units(self) -> Billed:
-        return Counter(self.known) + Counter(self.guessed)
+        names = {**self.known, **self.guessed}
+        return _positive({name: self.known.get(name, 0) + self.guessed.get(name, 0) for name in names})
 
     def added_to(self, feedback: Feedback, has_response: bool = True) -> Feedback:
         """Adds the bill to a release. If that is ``estimated``, only the guessed part stays so."""
@@ -66,7 +66,7 @@ class Bill:
         self.usage: Any = None
         """The provider's last usage object."""
         self.model: Optional[str] = None
-        self._amounts: Counter[str] = Counter()
+        self._amounts: dict[str, int] = {}
         self._qualifiers: list[Optional[str]] = [None] * len(data()["billing"]["qualifiers"])
         self._text_bytes = 0
         self._is_partial = False
@@ -81,7 +81,7 @@ class Bill:
 
     def read_headers(self, headers: Mapping[str, str]) -> None:
         for name, header in data()["billing"]["headers"].items():
-            if found := re.fullmatch("[0-9]{1,15}", headers.get(header, "")):
+            if header in headers and (found := re.fullmatch("[0-9]{1,15}", headers[header])):
                 self.counts[name] = int(found[0])
         for index, rule in enumerate(data()["billing"]["qualifiers"]):
             self._qualify(index, (headers.get(header) for header in rule["headers"]))
@@ -107,31 +107,36 @@ class Bill:
         self.usage = usage or self.usage
         self.model = next((name for name in select(event, *_MODEL) if isinstance(name, str)), self.model)
         self.seconds = seconds_in(event)
-        for dimension in rules["dimensions"]:
-            amounts = (_amount(counter, root) for counter in dimension["counters"] for root in roots)
-            self._amounts[dimension["name"]] = max(self._amounts[dimension["name"]], *amounts)
+        counters = _counters_by_member()
+        for root in roots:
+            for member in members(root, counters):
+                for name, counter in counters[member]:
+                    if (amount := _amount(counter, root)) > self._amounts.get(name, 0):
+                        self._amounts[name] = amount
         for index, rule in enumerate(rules["qualifiers"]):
             self._qualify(index, (text for root in roots for text in select(root, *rule["paths"])))
 
     def _qualify(self, index: int, candidates: Iterable[Any]) -> None:
         names = data()["billing"]["qualifiers"][index]["names"]
-        words = (text.lower().split("_") for text in candidates if isinstance(text, str))
-        found = (name for each in words for name in names if name in each)
-        self._qualifiers[index] = self._qualifiers[index] or next(found, None)
+        for text in candidates:
+            if self._qualifiers[index] is None and isinstance(text, str):
+                words = text.lower().split("_")
+                self._qualifiers[index] = next((name for name in names if name in words), None)
 
     def items(self, load: Load, guessed: Billed, work: Optional[Billed] = None) -> Items:
         """Returns the complete bill. ``work`` has known units that are no tokens, such as the characters of speech."""
-        known = Counter({**self.counts, **(work or {})})
+        known = {**self.counts, **(work or {})}
         for dimension in data()["billing"]["dimensions"]:
-            amount = max(0, self._amounts[dimension["name"]] - known[dimension.get("less")])
-            if source := dimension.get("from"):
-                amount = min(amount, known[source])
-                known[source] -= amount
-            known[dimension["name"]] = amount
+            if amount := self._amounts.get(dimension["name"]):
+                amount = max(0, amount - known.get(dimension.get("less"), 0))
+                if source := dimension.get("from"):
+                    amount = min(amount, known.get(source, 0))
+                    known[source] = known.get(source, 0) - amount
+                known[dimension["name"]] = amount
         for name, units in load.items() if isinstance(load, Mapping) else ():
-            if not (is_token(name) or known[name] or guessed.get(name)):
+            if not (is_token(name) or known.get(name) or guessed.get(name)):
                 known[name] = units
-        return Items(+known, +Counter(guessed), "".join(f"{name}_" for name in self._qualifiers if name))
+        return Items(_positive(known), _positive(guessed), "".join(f"{name}_" for name in self._qualifiers if name))
 
     def add(self, response: Any, load: Load) -> Feedback:
         """Reads an SDK's response, error or stream event, or an HTTP response. Returns the bill so far."""
@@ -200,10 +205,14 @@ def detail_paths() -> Iterator[str]:
         yield from rule["paths"]
     for dimension in rules["dimensions"]:
         for counter in dimension["counters"]:
-            members = [*counter.get("where", ()), *counter.get("unless", ())]
-            members += [counter["field"]] if "field" in counter else []
-            is_whole = not members or not (counter.get("each") or "field" in counter)
-            yield from [counter["path"]] if is_whole else (f"{counter['path']}.{member}" for member in members)
+            parts = [*counter.get("where", ()), *counter.get("unless", ())]
+            parts += [counter["field"]] if "field" in counter else []
+            is_whole = not parts or not (counter.get("each") or "field" in counter)
+            yield from [counter["path"]] if is_whole else (f"{counter['path']}.{part}" for part in parts)
+
+
+def _positive(units: Billed) -> Billed:
+    return {name: amount for name, amount in units.items() if amount > 0}
 
 
 def _amount(counter: Mapping[str, Any], root: Any) -> int:
@@ -242,6 +251,16 @@ def _split(usage: Any, generates: bool) -> dict[str, int]:
         prompt = sum(counts.get(name, 0) for name in ("input", *_CACHE))
         counts["output"] = max(counts.get("output", 0), reported_total - prompt)
     return counts
+
+
+@functools.cache
+def _counters_by_member() -> dict[str, list[tuple[str, Mapping[str, Any]]]]:
+    """Returns the counters with their dimensions, by the first member of their paths. A response has few of those members."""
+    counters: dict[str, list[tuple[str, Mapping[str, Any]]]] = {}
+    for dimension in data()["billing"]["dimensions"]:
+        for counter in dimension["counters"]:
+            counters.setdefault(counter["path"].partition(".")[0], []).append((dimension["name"], counter))
+    return counters
 
 
 @functools.cache

@@ -96,16 +96,19 @@ def _counts(usage: Any, generates: bool) -> tuple[Optional[int], Optional[int], 
 
 def with_parts(usage: Any, alternatives: list[list[str]]) -> Optional[int]:
     """Returns a count of a usage object, or its sum over the object's iterations if that is larger."""
-    parts = select(usage, data()["usage"]["parts"] + ".*")
-    own, summed = first_sum(usage, alternatives), sum(first_sum(part, alternatives) or 0 for part in parts)
+    own, summed = first_sum(usage, alternatives), 0
+    for part in select(usage, data()["usage"]["parts"] + ".*"):
+        summed += first_sum(part, alternatives) or 0
     return min(summed, COUNT_MAX) if summed > (own or 0) else own
 
 
 def first_sum(usage: Any, alternatives: list[list[str]]) -> Optional[int]:
     """Adds up the first alternative whose first path has a count."""
-    for first, *others in alternatives:
-        if (amount := count(usage, first)) is not None:
-            return min(amount + sum(count(usage, path) or 0 for path in others), COUNT_MAX)
+    for paths in alternatives:
+        if (amount := count(usage, paths[0])) is not None:
+            for path in paths[1:]:
+                amount += count(usage, path) or 0
+            return min(amount, COUNT_MAX)
     return None
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import json
 import pkgutil
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Optional
 from urllib.parse import urlsplit
 
@@ -56,8 +56,19 @@ def is_within(host: Optional[str], domain: str) -> bool:
 def select(root: Any, *paths: str) -> Iterator[Any]:
     """Yields the values at dotted paths, in parsed JSON or in the attributes of an SDK's response object."""
     for path in paths:
-        if type(root) is not dict or path.partition(".")[0] in root:
-            yield from _descend(root, path.split("."))
+        keys = _keys(path)
+        if type(root) is not dict or keys[0] in root:
+            yield from _descend(root, keys)
+
+
+def members(root: Any, names: Collection[str]) -> Iterable[str]:
+    """Returns the names at which :func:`select` may find a value."""
+    return [name for name in root if name in names] if type(root) is dict else names
+
+
+@functools.cache
+def _keys(path: str) -> list[str]:
+    return path.split(".")
 
 
 @functools.cache
@@ -101,7 +112,10 @@ def _descend(value: Any, keys: list[str]) -> Iterable[Any]:
 
 def count(root: Any, *paths: str, minimum: int = 0) -> Optional[int]:
     """Returns the first valid count at the paths."""
-    return next((value for value in select(root, *paths) if type(value) is int and minimum <= value <= COUNT_MAX), None)
+    for value in select(root, *paths):
+        if type(value) is int and minimum <= value <= COUNT_MAX:
+            return value
+    return None
 
 
 def contains(root: Any, paths: Iterable[str], parts: Iterable[str]) -> bool:
