@@ -109,24 +109,23 @@ async def send(policy: Policy, transport: Any, request: Any) -> Any:
 async def _send(policy: Policy, transport: Any, request: Any) -> Any:
     if policy.pooled and (handed := layers.handed.get()):
         planned, granted = handed.pop()
-        found = controls.find(request.headers)
-        outgoing = Outgoing(policy.key, str(request.url), request.headers, found, planned.terms, planned)
-        return await _exchange(policy, outgoing, planned, granted, transport, request)
+        headers = controls.as_dict(request.headers)
+        outgoing = Outgoing(policy.key, str(request.url), headers, controls.find(headers), planned.terms, planned)
+        return await _exchange(policy.client(AsyncClient, shared), outgoing, planned, granted, transport, request)
     if httpx_like.has_streamed_prompt(policy, request):
         await request.aread()
     outgoing = httpx_like.plan(policy, request)
-    attempt = outgoing.attempt
-    lease = None if attempt is None else await attempts.acquire(policy.client(AsyncClient, shared), attempt)
-    if attempt is not None and lease is not None:
-        return await _exchange(policy, outgoing, attempt, lease, transport, request)
+    if (attempt := outgoing.attempt) is not None:
+        client = policy.client(AsyncClient, shared)
+        if (lease := await attempts.acquire(client, attempt)) is not None:
+            return await _exchange(client, outgoing, attempt, lease, transport, request)
     return await _transmit(outgoing, transport, request)
 
 
 async def _exchange(
-    policy: Policy, outgoing: Outgoing, attempt: Attempt, lease: Lease, transport: Any, request: Any
+    client: AsyncClient, outgoing: Outgoing, attempt: Attempt, lease: Lease, transport: Any, request: Any
 ) -> Any:
     """Sends a request under a lease, which is released when the response ends."""
-    client: AsyncClient = policy.client(AsyncClient, shared)
     response, departure = None, httpx_like.Departure(transport, request)
     try:
         sign = signing.signer_of(request) if attempt.has_waited else None

@@ -109,22 +109,21 @@ def send(policy: Policy, transport: Any, request: Any) -> Any:
 def _send(policy: Policy, transport: Any, request: Any) -> Any:
     if policy.pooled and (handed := layers.handed.get()):
         planned, granted = handed.pop()
-        found = controls.find(request.headers)
-        outgoing = Outgoing(policy.key, str(request.url), request.headers, found, planned.terms, planned)
-        return _exchange(policy, outgoing, planned, granted, transport, request)
+        headers = controls.as_dict(request.headers)
+        outgoing = Outgoing(policy.key, str(request.url), headers, controls.find(headers), planned.terms, planned)
+        return _exchange(policy.client(Client, shared), outgoing, planned, granted, transport, request)
     if httpx_like.has_streamed_prompt(policy, request):
         request.read()
     outgoing = httpx_like.plan(policy, request)
-    attempt = outgoing.attempt
-    lease = None if attempt is None else attempts.acquire(policy.client(Client, shared), attempt)
-    if attempt is not None and lease is not None:
-        return _exchange(policy, outgoing, attempt, lease, transport, request)
+    if (attempt := outgoing.attempt) is not None:
+        client = policy.client(Client, shared)
+        if (lease := attempts.acquire(client, attempt)) is not None:
+            return _exchange(client, outgoing, attempt, lease, transport, request)
     return _transmit(outgoing, transport, request)
 
 
-def _exchange(policy: Policy, outgoing: Outgoing, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
+def _exchange(client: Client, outgoing: Outgoing, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
     """Sends a request under a lease, which is released when the response ends."""
-    client: Client = policy.client(Client, shared)
     response, departure = None, httpx_like.Departure(transport, request)
     try:
         sign = signing.signer_of(request) if attempt.has_waited else None

@@ -84,7 +84,7 @@ class _CompleteHeaders(CIMultiDict[str]):
 
     def _before_removing(self, key: str) -> None:
         if key.lower() == "authorization":
-            for name in (*controls.find(self), proxies.WITHHELD):
+            for name in (*controls.find(controls.as_dict(self)), proxies.WITHHELD):
                 super().popall(name, None)
 
 

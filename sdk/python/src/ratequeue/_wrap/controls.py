@@ -17,13 +17,18 @@ Controls = Mapping[str, Any]
 _LANE, _PRIORITY, _METADATA = "ratequeue-lane", "ratequeue-priority", "ratequeue-metadata"
 
 
-def find(headers: Mapping[str, Any]) -> dict[str, str]:
-    """Returns all ``RateQueue-`` headers by their lowercase names. Repeated ones are joined."""
+def as_dict(headers: Mapping[str, Any]) -> dict[str, str]:
+    """Returns the headers of any library by their lowercase names. Repeated ones are joined."""
     found: dict[str, str] = {}
     for given, value in headers.items():
-        if (name := text(given).lower()).startswith("ratequeue-"):
-            found[name] = f"{found[name]},{text(value)}" if name in found else text(value)
+        name = text(given).lower()
+        found[name] = f"{found[name]},{text(value)}" if name in found else text(value)
     return found
+
+
+def find(headers: Mapping[str, str]) -> dict[str, str]:
+    """Returns the ``RateQueue-`` headers in a result of :func:`as_dict`."""
+    return {name: value for name, value in headers.items() if name.startswith("ratequeue-")}
 
 
 def parse(found: Mapping[str, str]) -> Controls:

@@ -115,7 +115,11 @@ class Deployments:
         """Plans a request from the SDK's options. Returns None if it generates nothing, and so stays with the first member."""
         if options.method.lower() != "post" or not isinstance(options.json_data, Mapping) or options.files:
             return None
-        headers = {**controls.find(self.first._client.headers), **controls.find(_texts(self.first._custom_headers))}
+        defaults = {
+            **controls.as_dict(self.first._client.headers),
+            **controls.as_dict(_texts(self.first._custom_headers)),
+        }
+        headers = controls.find(defaults)
         headers.update((name.lower(), value) for name, value in _texts(options.headers or {}).items())
         # The SDK builds a request only with credentials, which may have to be fetched, and the winner is not known yet.
         request = httpx_like.library(self.first._client).Request(

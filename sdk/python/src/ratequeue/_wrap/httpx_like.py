@@ -133,6 +133,7 @@ class Decoder:
     def __init__(self, response: Any) -> None:
         self._headers = response.headers
         self._library = library(response)
+        self._is_encoded = "content-encoding" in self._headers
 
     @functools.cached_property
     def _decoder(self) -> Any:
@@ -140,6 +141,8 @@ class Decoder:
 
     def decode(self, raw: Optional[bytes]) -> Iterable[bytes]:
         """Decodes the next part, or with None the end."""
+        if not self._is_encoded:
+            return (raw,) if raw else ()
         decoded = self._decoder.flush() if raw is None else self._decoder.decode(raw)
         return (decoded,) if isinstance(decoded, bytes) else decoded
 

@@ -35,11 +35,13 @@ class Changes(NamedTuple):
         # The usage chunk cannot be hidden from an application that decompresses the body itself.
         added = {**self.own_headers, **({"accept-encoding": "identity"} if self.stream_options else {})}
         for name in list(given):
-            if text(name).lower().startswith("ratequeue-") or text(name).lower() in (proxies.WITHHELD, *added):
+            lower = text(name).lower()
+            if lower.startswith("ratequeue-") or lower == proxies.WITHHELD or lower in added:
                 changed.pop(name, None)
-            elif self.body is not None and text(name).lower() == "content-length":
+            elif self.body is not None and lower == "content-length":
                 changed[name] = str(len(self.body))
-        changed.update(added)
+        for name, value in added.items():
+            changed[name] = value
         return changed
 
 

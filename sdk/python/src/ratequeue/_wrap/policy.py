@@ -131,16 +131,17 @@ class Policy:
 
     def has_prompt(self, original: Any, method: str, url: str) -> bool:
         """Returns True if a request generates or embeds."""
-        return ProviderRequest(self._profile(original, url), method, url, b"").has_prompt
+        return ProviderRequest(self._profile(controls.as_dict(original.headers), url), method, url, b"").has_prompt
 
-    def _profile(self, original: Any, url: str) -> profiles.Profile:
-        return profiles.named(self.provider(url, str(original.headers.get("user-agent", ""))))
+    def _profile(self, headers: Mapping[str, str], url: str) -> profiles.Profile:
+        return profiles.named(self.provider(url, headers.get("user-agent", "")))
 
     def plan(self, original: Any, method: str, url: str, body: bytes, form_model: Optional[str] = None) -> Outgoing:
         """Plans a request. It has no attempt if it has no resource, or lacks the model that the resource name needs."""
-        encoding, length = (str(original.headers.get(name, "")) for name in ("content-encoding", "content-length"))
-        parts = (method, url, body, form_model, encoding, length)
-        request, found = ProviderRequest(self._profile(original, url), *parts), controls.find(original.headers)
+        # Some libraries scan all headers for each lookup.
+        headers = controls.as_dict(original.headers)
+        parts = (method, url, body, form_model, headers.get("content-encoding", ""), headers.get("content-length", ""))
+        request, found = ProviderRequest(self._profile(headers, url), *parts), controls.find(headers)
         is_undetected = self._provider is None and request.profile is profiles.named("http")
         provider = self._provider_for_tokens(url) if is_undetected else "http"
         for_tokens = None if provider == "http" else ProviderRequest(profiles.named(provider), *parts)
@@ -149,12 +150,12 @@ class Policy:
         terms = self._terms(original, url, found, is_limited=template is not None)
         if template is None:
             is_off = names_off(self._address[0]) if self._client is None else self._client._core.settings.is_off
-            return Outgoing(self.key, url, original.headers, found, terms, None, is_off)
+            return Outgoing(self.key, url, headers, found, terms, None, is_off)
         load = None if self._load is None else _limited.load_of(self._load, (original,), {})
         attempt = Attempt(request, with_lane(template, terms.options["lane"]), load, terms, for_tokens=for_tokens)
         attempt.is_undetected = is_undetected and load is None
         attempt.is_derived = self._global_url is not None
-        return Outgoing(self.key, url, original.headers, found, terms, attempt)
+        return Outgoing(self.key, url, headers, found, terms, attempt)
 
     def _provider_for_tokens(self, url: str) -> str:
         own = profiles.detect(url, "detect_for_tokens")
