@@ -71,13 +71,15 @@ async def _has_only_provider_quotas(client: AsyncClient, attempt: Attempt, turn:
     return is_known and has_only_provider_quotas(await client._resource(attempt.resource))
 
 
-async def _read_first(client: AsyncClient, candidates: Sequence[Attempt], turn: Turn) -> None:
-    """Waits until the candidates' resources are known, or cannot be read."""
+async def _read_first(client: AsyncClient, candidates: Sequence[Attempt], turn: Turn) -> bool:
+    """Waits until the candidates' resources are known, or cannot be read. Returns False if they were known."""
     core, names = client._core, [attempt.resource for attempt in candidates]
     # A pool across regions does not wait for the reads of the regions that it only overflows into.
-    if not all(map(core.known.get, core.placements.first_members(names))):
-        runner, cold_start = await client._runners.current(), candidates[0].estimates(core).cold_start
-        await runner.run(cold_start.wait(turn, lambda: resources.read_unknown(core, names), core.clock))
+    if all(map(core.known.get, core.placements.first_members(names))):
+        return False
+    runner, cold_start = await client._runners.current(), candidates[0].estimates(core).cold_start
+    await runner.run(cold_start.wait(turn, lambda: resources.read_unknown(core, names), core.clock))
+    return True
 
 
 async def acquire_any(
@@ -89,11 +91,11 @@ async def acquire_any(
     _check_not_held(client, by_resource)
     turn = Turn()
     try:
-        reserved = await _load_with_maximum(client, candidates, turn)
+        estimate, reserved = await _load_with_maximum(client, candidates, turn)
         granted = (
             None if reserved is None else await _acquire_if_possible(client, target, candidates, reserved, options)
         )
-        lease, load = granted or await _acquire_estimate(client, target, candidates, options)
+        lease, load = granted or await _acquire_estimate(client, target, candidates, estimate, options)
     finally:
         turn.ended = True
     attempt = by_resource[lease.resource]
@@ -112,21 +114,23 @@ def _check_not_held(client: AsyncClient, resources: Container[str]) -> None:
             )
 
 
-async def _load_with_maximum(client: AsyncClient, candidates: Sequence[Attempt], turn: Turn) -> Optional[Load]:
-    """Returns a load that reserves more of the maximum output than the estimate does, if a resource needs that."""
-    core, first = client._core, candidates[0]
-    estimate = Attempt.largest_load(core, candidates) if first.maximum else None
-    if not isinstance(estimate, dict) or first.maximum <= estimate["output"]:
-        return None
+async def _load_with_maximum(
+    client: AsyncClient, candidates: Sequence[Attempt], turn: Turn
+) -> tuple[Load, Optional[Load]]:
+    """Returns the candidates' load, and one that reserves more of the maximum output if a resource needs that."""
+    core, maximum = client._core, candidates[0].maximum
+    estimate = Attempt.largest_load(core, candidates)
+    if not maximum or not isinstance(estimate, dict) or maximum <= estimate["output"]:
+        return estimate, None
     for attempt in candidates:
         attempt.may_reserve = True
-    await _read_first(client, candidates, turn)
+    if await _read_first(client, candidates, turn):
+        # The estimate depends on the resources too.
+        estimate = Attempt.largest_load(core, candidates)
+        assert isinstance(estimate, dict)
     views = [view for attempt in candidates if (view := core.known.get(attempt.resource))]
-    # The estimate depends on the resources too.
-    estimate = Attempt.largest_load(core, candidates)
-    assert isinstance(estimate, dict)
-    reserved = reserve(estimate, first.maximum, views)
-    return None if reserved == estimate else reserved
+    reserved = reserve(estimate, maximum, views)
+    return estimate, None if reserved == estimate else reserved
 
 
 async def _acquire_load(
@@ -171,11 +175,14 @@ async def _acquire_if_possible(
 
 
 async def _acquire_estimate(
-    client: AsyncClient, target: Union[str, list[str]], candidates: Sequence[Attempt], options: Mapping[str, Any]
+    client: AsyncClient,
+    target: Union[str, list[str]],
+    candidates: Sequence[Attempt],
+    load: Load,
+    options: Mapping[str, Any],
 ) -> tuple[Lease, Load]:
     """Acquires the candidates' load. An estimate that is too large is lowered to the capacity."""
-    core = client._core
-    load, recaps = Attempt.largest_load(core, candidates), 0
+    core, recaps = client._core, 0
     while True:
         try:
             return await _acquire_load(client, target, candidates, load, options), load

@@ -280,7 +280,8 @@ class Attempt:
         """Returns the usage, the bill, the outcome and the headers for the release."""
         feedback = self._with_cost(self._usage(ending))
         at_proxy = None if self.exchange.response is None else proxies.paid_in(self.exchange.response.headers)
-        feedback = replace(feedback, paid=self._paid if at_proxy is None else at_proxy)
+        if (paid := self._paid if at_proxy is None else at_proxy) is not None:
+            feedback = replace(feedback, paid=paid)
         if self.terms.on_release:
             lease.observers.append(functools.partial(self._notify, acquire, lease, feedback))
         return feedback
