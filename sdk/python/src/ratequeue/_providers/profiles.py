@@ -13,6 +13,8 @@ from ..errors import ConfigurationError
 
 Profile = Mapping[str, Any]
 COUNT_MAX = 2**53 - 1
+URLS_MAX = 128
+"""The number of URLs whose provider is cached."""
 _decode = json.JSONDecoder().raw_decode
 
 
@@ -30,6 +32,7 @@ def named(provider: str) -> Profile:
     return profiles[provider]
 
 
+@functools.lru_cache(maxsize=URLS_MAX)
 def detect(url: str, table: str = "detect") -> str:
     """Returns the name of the provider that serves a URL."""
     parts = urlsplit(url)

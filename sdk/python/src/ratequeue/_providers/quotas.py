@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any, Optional
+from typing import Any, NamedTuple, Optional
 
 from .._core.feedback import Observation
 from .._core.log import warn_once
@@ -18,10 +17,10 @@ MINUTE_MS = 60_000
 HOUR_MS = 3_600_000
 DAY_MS = 86_400_000
 RESET_MS_MIN = 1000
+_DIGITS, _NEGATIVE = re.compile("[0-9]{1,16}"), re.compile("-[0-9]+")
 
 
-@dataclass(frozen=True)
-class Quota:
+class Quota(NamedTuple):
     unit: str
     window_ms: int
     remaining: int
@@ -50,7 +49,7 @@ def in_headers(
 
 
 def _remaining(name: str, text: str) -> Optional[int]:
-    if re.fullmatch("-[0-9]+", text):
+    if _NEGATIVE.fullmatch(text):
         # Azure sends -1 for a limit that it does not track. LiteLLM's counters go below zero.
         return None if text == "-1" else 0
     if (remaining := _count(text)) is None:
@@ -133,7 +132,7 @@ def observed(quotas: Sequence[Quota], limits: Limits) -> dict[str, Observation]:
 
 
 def _count(text: Any) -> Optional[int]:
-    valid = isinstance(text, str) and re.fullmatch("[0-9]{1,16}", text) and int(text) <= COUNT_MAX
+    valid = isinstance(text, str) and _DIGITS.fullmatch(text) and int(text) <= COUNT_MAX
     return int(text) if valid else None
 
 

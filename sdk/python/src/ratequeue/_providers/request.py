@@ -90,7 +90,11 @@ class ProviderRequest:
     @property
     def reservation(self) -> Optional[Mapping[str, Any]]:
         """The profile's rule for reserving the maximum output at this endpoint."""
-        return next((rule for rule in self.profile.get("reserves", ()) if self.is_post_to([rule["path"]])), None)
+        rules: Iterable[Mapping[str, Any]] = self.profile.get("reserves", ()) if self._post else ()
+        for rule in rules:
+            if self._path.endswith(rule["path"]):
+                return rule
+        return None
 
     @property
     def size(self) -> Optional[int]:
@@ -141,7 +145,7 @@ class ProviderRequest:
     def _model_at(self, path: str) -> Optional[str]:
         rules = data()["estimate"]
         for prefix in self.profile.get("model_after", rules["model_after"]):
-            found = re.search(re.escape(prefix) + "([^/:]+)", path)
+            found = prefix in path and re.search(re.escape(prefix) + "([^/:]+)", path)
             if found and (prefix != "/models/" or found[1] not in rules["not_models"]):
                 return found[1]
         if self._body.startswith(b"--") and (field := _FORM_MODEL.search(self._body)):

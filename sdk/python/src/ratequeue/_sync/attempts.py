@@ -172,7 +172,11 @@ def _acquire_if_possible(
 
 
 def _acquire_estimate(
-    client: Client, target: Union[str, list[str]], candidates: Sequence[Attempt], load: Load, options: Mapping[str, Any]
+    client: Client,
+    target: Union[str, list[str]],
+    candidates: Sequence[Attempt],
+    load: Load,
+    options: Mapping[str, Any],
 ) -> tuple[Lease, Load]:
     """Acquires the candidates' load. An estimate that is too large is lowered to the capacity."""
     core, recaps = client._core, 0
