@@ -378,6 +378,51 @@ def test_a_copy_of_a_wrapped_sdk_with_another_http_client_stays_limited(name, se
     assert (s.charged()["requests"], "outer" in s.stats()["lanes"]) == (2, True)
 
 
+@pytest.mark.parametrize(
+    "post",
+    [
+        "import httpx; httpx.post(url, json=body)",
+        "import httpx2; httpx2.post(url, json=body)",
+        "from urllib3.poolmanager import PoolManager; PoolManager().request('POST', url, json=body)",
+        "import ratequeue.requests_adapter, requests; requests.post(url, json=body)",
+        "import ratequeue.httpx_transport, httpx; httpx.post(url, json=body)",
+    ],
+)
+def test_http_libraries_are_not_imported_but_hooked_when_they_are(post, setup):
+    s = setup()
+    code = f"""
+import sys, ratequeue, ratequeue.aio
+nodes, url, body = {s.client._core.settings.urls}, {s.url + PATH!r}, {CHAT}
+ratequeue.Client(nodes).stats({s.name!r})
+ratequeue.install({{{s.url!r}: {s.name!r}}}, base_url=nodes)
+assert not {{"httpx", "httpx2", "urllib3"}} & sys.modules.keys()
+{post}
+"""
+    subprocess.run([sys.executable, "-c", code], check=True)
+    assert s.charged()["requests"] == 1
+
+
+def test_a_library_that_another_thread_has_begun_to_import_is_hooked():
+    code = f"""
+import importlib.machinery, sys, threading, time, ratequeue
+found = threading.Event()
+
+def create_module(loader, spec):
+    if spec.name == "httpx":
+        found.set()
+        time.sleep(0.5)
+
+importlib.machinery.SourceFileLoader.create_module = create_module
+thread = threading.Thread(target=__import__, args=["httpx"])
+thread.start()
+found.wait()
+ratequeue.install({{{nowhere(0)!r}: "r"}})
+thread.join()
+assert sys.modules["httpx"].Client._transport_for_url.__wrapped__
+"""
+    subprocess.run([sys.executable, "-c", code], check=True)
+
+
 def test_sdks_are_not_imported_but_hooked_when_they_are(setup):
     s = setup()
     code = f"""

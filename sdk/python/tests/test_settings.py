@@ -23,7 +23,15 @@ def test_durations(text, ms):
         assert wire.milliseconds("timeout", text, 0) == ms
 
 
-@pytest.mark.parametrize(("text", "urls"), CASES["urls"])
+MORE_URLS = [
+    ("http://a:80,https://a:443,https://a:80", ["http://a", "https://a", "https://a:80"]),
+    ("Fa\u00df.example:1", ["http://xn--fa-hia.example:1"]),
+    ("node_1.:1/a/../b/", ["http://node_1.:1/b"]),
+    *((text, None) for text in ["a\nb:1", "a b:1", "999.0.0.1:1", "[a]:1", "[::1:1", "[::1]7600", "\u2603.example"]),
+]
+
+
+@pytest.mark.parametrize(("text", "urls"), [*CASES["urls"], *MORE_URLS])
 def test_urls(text, urls):
     if urls is None:
         with pytest.raises(ratequeue.ConfigurationError):

@@ -7,8 +7,6 @@ import re
 import ssl
 from typing import Any, Optional
 
-import httpx
-
 from ..errors import ConfigurationError
 from .environment import BOM, read_text
 from .log import log, warn_once
@@ -112,6 +110,8 @@ class Trust:
         try:
             if self._ca is not None:
                 return ssl.create_default_context(cadata=_certificates(read_text(self._ca, CA_FILE_MAX)))
+            import httpx
+
             # httpx honors SSL_CERT_FILE.
             return httpx.create_ssl_context(verify=self._verify, trust_env=self._verify is not False)
         except (OSError, ValueError) as error:

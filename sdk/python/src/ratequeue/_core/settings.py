@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import functools
+import ipaddress
 import os
+import posixpath
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Callable, Literal, Optional, Union
-
-import httpx
+from urllib.parse import unquote, urlsplit
 
 from .._version import __version__
 from ..errors import ConfigurationError
@@ -29,6 +30,9 @@ RETRY_TIMEOUT = 20.0
 TRY_RETRY_TIMEOUT = 1.0
 """Default ``retry_timeout`` of ``try_acquire``."""
 
+_HOST_NAME = re.compile(r"[a-z0-9._~-]+")
+_ADDRESS = re.compile(r"(\[.*\]|[0-9]+(\.[0-9]+){3})(:.*)?")
+_PORTS = {"http": 80, "https": 443}
 _BASE_PATH = re.compile(r"(/(?!v\d+(/|\Z))[\w.~-]+)*\Z", re.ASCII)
 
 Urls = Union[str, Sequence[str], None]
@@ -109,6 +113,8 @@ def settings(
     elif api_key is None:
         api_key = variable("RATEQUEUE_API_KEY")
     if proxy is not None:
+        import httpx
+
         try:
             httpx.Proxy(proxy)
         except (ValueError, TypeError, AttributeError, httpx.InvalidURL):
@@ -154,22 +160,41 @@ def _url(text: str, default_scheme: str) -> str:
         raise ConfigurationError("base_url must not contain a user or a password: pass api_key instead")
 
     try:
-        url = httpx.URL(text if "://" in text else f"{default_scheme}://{text}")
-    except httpx.InvalidURL:
-        url = httpx.URL("")
-    if url.scheme not in ("http", "https") or not url.host or not (url.port is None or 0 < url.port < 2**16):
+        address, path = _origin_and_path(text if "://" in text else f"{default_scheme}://{text}")
+    except ValueError:
         raise ConfigurationError(
             f"invalid node URL {text!r}: expected http://127.0.0.1:7600 or 127.0.0.1:7600, several separated by commas"
-        )
+        ) from None
 
-    # Lower case, so that it matches the addresses that nodes advertise.
-    address = f"{url.scheme}://{url.netloc.decode()}".lower()
     # The client appends /v1/..., so a trailing /v1 is dropped. What precedes it is a reverse proxy's path prefix.
-    base = url.path.rstrip("/").removesuffix("/v1")
+    base = path.rstrip("/").removesuffix("/v1")
     for part, given in (("query", "?" in text), ("fragment", "#" in text), ("path", not _BASE_PATH.match(base))):
         if given:
             raise ConfigurationError(f"base_url has an unsupported {part}: use {address}, the client adds the rest")
     return address + base
+
+
+def _origin_and_path(text: str) -> tuple[str, str]:
+    """Returns the origin as nodes advertise it, in lower case and without a default port. Raises ValueError."""
+    url = urlsplit(text)
+    host = (url.hostname or "").lower()
+    if not host.isascii():
+        # The standard library has only the older IDNA, which maps some names to other hosts.
+        import idna
+
+        host = idna.encode(host).decode()
+    is_address = _ADDRESS.fullmatch(url.netloc)
+    if is_address and ipaddress.ip_address(host).version == 6:
+        host = f"[{host}]"
+    if (
+        url.scheme not in _PORTS
+        or url.port == 0
+        or not text.isprintable()
+        or not (is_address or _HOST_NAME.fullmatch(host))
+    ):
+        raise ValueError(text)
+    port = "" if url.port in (None, _PORTS[url.scheme]) else f":{url.port}"
+    return f"{url.scheme}://{host}{port}", unquote(posixpath.normpath(url.path or "/"))
 
 
 def check_on_unavailable(choice: OnUnavailable) -> OnUnavailable:

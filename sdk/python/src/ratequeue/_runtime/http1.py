@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import re
 from typing import Callable, Optional
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 
 import httptools
-import httpx
 
 from .._core.effects import Send
 from .._core.settings import Settings
@@ -44,14 +43,14 @@ class Endpoint:
     """The address of a node, and the encoder of requests to it."""
 
     def __init__(self, url: str, settings: Settings, on_connect: Callable[[float], None] = lambda _: None) -> None:
-        parsed = httpx.URL(url)
+        parsed = urlsplit(url)
         self.on_connect = on_connect
         """Receives the seconds that each new connection took to open."""
         self.settings = settings
         self.is_tls = parsed.scheme == "https"
-        self.host = parsed.raw_host.decode()
+        self.host = parsed.hostname or ""
         self.port = parsed.port or (443 if self.is_tls else 80)
-        self._netloc = parsed.netloc.decode()
+        self._netloc = parsed.netloc
         self._base = parsed.path.rstrip("/")
         self._common: tuple[Optional[str], str] = (None, "")
         """The API key, and the header lines that were built with it."""
@@ -119,6 +118,8 @@ class ResponseReader:
         content = b"".join(self._body)
         self._body = []
         if "content-encoding" in self._headers:
+            import httpx
+
             # Nodes do not compress, but a gateway may.
             encoding = [(b"content-encoding", self._headers["content-encoding"].encode("latin-1"))]
             try:

@@ -24,7 +24,6 @@ from . import transport
 from .batch import Batcher, when_overdue
 from .http1 import Endpoint
 from .pool import ConnectionPool
-from .proxied import AsyncProxiedConnection
 from .resolver import Resolver
 from .runner import Runner, Timer, is_acquire, is_overdue
 from .shared import after_fork
@@ -257,6 +256,8 @@ def _connection(
 ) -> transport.AsyncConnection:
     if settings.proxy is None:
         return StreamConnection(endpoints[url], resolvers[url])
+    from .proxied import AsyncProxiedConnection
+
     return AsyncProxiedConnection(settings)
 
 

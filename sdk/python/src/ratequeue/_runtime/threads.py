@@ -20,7 +20,6 @@ from .._core.wire import Response
 from . import transport
 from .http1 import Endpoint
 from .pool import ConnectionPool
-from .proxied import ProxiedConnection
 from .runner import Runner, Timer, is_acquire, is_overdue
 from .shared import after_fork
 from .sockets import SocketConnection
@@ -307,6 +306,8 @@ def start_probe(probe: Probe, core: Core, endpoints: dict[str, Endpoint]) -> Non
 def _connection(settings: Settings, endpoints: dict[str, Endpoint], url: str) -> transport.Connection:
     if settings.proxy is None:
         return SocketConnection(endpoints[url])
+    from .proxied import ProxiedConnection
+
     return ProxiedConnection(settings)
 
 

@@ -13,8 +13,6 @@ import select
 import ssl
 from typing import Callable, Optional, Protocol
 
-import httpx
-
 from .._core.effects import Send
 from .._core.settings import Settings
 from .._core.wire import NoResponse, Response
@@ -52,6 +50,8 @@ def warm_up(settings: Settings) -> None:
 
 @functools.cache
 def _import_httpcore() -> None:
+    import httpx
+
     httpx.HTTPTransport(verify=False, trust_env=False).close()
 
 

@@ -7,6 +7,14 @@ from collections.abc import Collection
 from typing import Any, Callable
 
 
+def wait_for_import(name: str) -> None:
+    """Waits for another thread's import of a module, which may have passed the finders and not be in ``sys.modules`` yet."""
+    # The import system has no public way to take a module's lock without importing it.
+    wait = getattr(sys.modules.get("_frozen_importlib"), "_lock_unlock_module", None)
+    if wait is not None:
+        wait(name)
+
+
 class ImportWatch:
     """A finder for ``sys.meta_path`` that calls ``on_import`` after one of the modules has run, before its import returns."""
 
