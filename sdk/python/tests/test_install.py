@@ -391,11 +391,11 @@ def test_a_copy_of_a_wrapped_sdk_with_another_http_client_stays_limited(name, se
 def test_http_libraries_are_not_imported_but_hooked_when_they_are(post, setup):
     s = setup()
     code = f"""
-import sys, ratequeue, ratequeue.aio
+import sys, ratequeue
 nodes, url, body = {s.client._core.settings.urls}, {s.url + PATH!r}, {CHAT}
 ratequeue.Client(nodes).stats({s.name!r})
 ratequeue.install({{{s.url!r}: {s.name!r}}}, base_url=nodes)
-assert not {{"httpx", "httpx2", "urllib3"}} & sys.modules.keys()
+assert not {{"asyncio", "httpx", "httpx2", "urllib3"}} & sys.modules.keys()
 {post}
 """
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -18,7 +18,7 @@ from waiting import eventually
 
 import ratequeue
 from ratequeue._core import log
-from ratequeue._wrap import idle
+from ratequeue._wrap import idle, prefetch
 
 SUITE = json.loads((Path(__file__).parents[2] / "conformance" / "wire.json").read_text(encoding="utf-8"))
 ERRORS = {
@@ -176,7 +176,7 @@ def test_wire(integration, traits, case, setup, request, monkeypatch, caplog):
     case = {**SUITE["defaults"], **case}
     expect = next((case["differs"][each] for each in traits if each in case.get("differs", {})), case)["expect"]
     if case.get("read") == "abandon":
-        monkeypatch.setattr(idle, "READ_AHEAD_AFTER", 0)
+        monkeypatch.setattr(prefetch, "READ_AHEAD_AFTER", 0)
         monkeypatch.setattr(idle, "IDLE_MAX", 0.5)
     s = setup(script=case.get("script", []))
     node = request.getfixturevalue("own_node" if "outage" in case else "ratequeue_node")

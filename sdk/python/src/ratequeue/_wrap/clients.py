@@ -118,7 +118,7 @@ def wrap_pool(
     Raises :class:`ConfigurationError` for unsupported clients, two clients with the same URL and credentials, or an invalid
     argument.
     """
-    # Imported on first use, to keep httpx out of "import ratequeue".
+    # Imported on first use, to keep asyncio out of "import ratequeue".
     from .._async.pool import AsyncRouter
     from .._sync.pool import Router
 
@@ -181,7 +181,7 @@ class _Borrowed:
 
 
 def _limit_httpx(original: Any, policy: Policy) -> Any:
-    # Imported on first use, to keep httpx out of "import ratequeue".
+    # Imported on first use, to keep asyncio out of "import ratequeue".
     from .._async.leased import AsyncLeasedTransport
     from .._sync.leased import LeasedTransport
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import functools
 import sys
@@ -13,7 +12,6 @@ from .._core.feedback import Ending
 from .._providers.response import ProviderResponse
 from .._providers.stream_usage import UsageFilter
 from ..errors import RateQueueError
-from .idle import ReadAhead
 from .outgoing import Changes, Outgoing
 from .patches import shallow_copy
 from .policy import Policy
@@ -76,7 +74,15 @@ def _form_model(stream: Any) -> Optional[str]:
 def read_ahead(stream: Any) -> Any:
     """Returns a response body that ends even if it is abandoned. Only asyncio can read it in the background."""
     base = library(stream).AsyncByteStream
-    return subclass(ReadAhead, base)(stream) if isinstance(stream, base) else stream
+    return _reading_ahead(base)(stream) if isinstance(stream, base) else stream
+
+
+@functools.cache
+def _reading_ahead(base: type[Any]) -> type[Any]:
+    # Imported on first use, to keep asyncio out of a blocking program.
+    from .prefetch import ReadAhead
+
+    return type(ReadAhead.__name__, (ReadAhead, base), {})
 
 
 class Departure:
@@ -112,7 +118,8 @@ class Departure:
     def ending(self, error: BaseException) -> Ending:
         """Returns how an exception ends the exchange."""
         httpx = self._httpx
-        is_withdrawn = self._is_traced and not self._was_written and isinstance(error, asyncio.CancelledError)
+        cancelled = getattr(sys.modules.get("asyncio"), "CancelledError", ())
+        is_withdrawn = self._is_traced and not self._was_written and isinstance(error, cancelled)
         # A RateQueueError is from the acquire of an inner layer.
         if is_withdrawn or not self._has_started or isinstance(error, RateQueueError):
             return "unused"
