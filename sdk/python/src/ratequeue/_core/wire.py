@@ -114,7 +114,7 @@ class Response:
 
     def json(self) -> Any:
         try:
-            return json.loads(self.content) if self.content else None
+            return json.loads(self.content.decode()) if self.content else None
         except ValueError as error:
             raise not_a_node(self) from error
 
