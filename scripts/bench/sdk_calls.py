@@ -3,8 +3,9 @@
 
     sdk_calls.py --binary FILE --clients asyncio typescript --rows 'embed-*' 'pool-*'
 
-The sides of a row take turns, each in its own process. A time is the median of its rounds, and a ratio is the
-median of the ratios within each round. The short chat always runs, because other targets depend on it.
+Each setup, such as the SDK alone or a pool, has its own process. The setups of one shape take turns. A time is
+the median of its rounds, and a ratio is the median of the ratios within each round. The short chat always runs,
+because other targets depend on it.
 
 The run fails unless the node bills each limited call as the provider's response says. A missed target is
 reported, and does not change the exit code.
@@ -14,7 +15,6 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import itertools
 import os
 import random
 import statistics
@@ -23,7 +23,7 @@ import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 import sdk_rig
@@ -122,17 +122,15 @@ def measure(
     if client != "typescript":
         mode = "asyncio" if client == "asyncio" else "blocking"
         command = (args.python or PYTHON_SDK / ".venv/bin/python", PYTHON_SDK / "bench/sdk_caller.py", mode)
-    # The processes that a row compares have made the same calls before it, so they are equally warm.
-    for (setups, is_warm), group in itertools.groupby(rows, lambda row: (row.setups, row.first_calls is None)):
-        with contextlib.ExitStack() as stack:
-            sides = [stack.enter_context(rig.side(command, setup)) for setup in setups if is_warm]
+    with contextlib.ExitStack() as stack:
+        side_of = cache(lambda setup: stack.enter_context(rig.side(command, setup)))
+        for shape in dict.fromkeys(row.shape for row in rows):
+            print(f"{client}: {shape}", file=sys.stderr)
+            size, group = rig.prepare(shape), [row for row in rows if row.shape == shape]
+            setups = dict.fromkeys(setup for row in group if row.first_calls is None for setup in row.setups)
+            times = time_calls(rig, [side_of(setup) for setup in setups], client, args)
             for row in group:
-                print(f"{client}: {row.name}", file=sys.stderr)
-                size = rig.prepare(row.shape)
-                if is_warm:
-                    yield row, size, time_calls(rig, sides, client, args)
-                else:
-                    yield row, size, time_new_process(rig, command, row, args.rounds)
+                yield row, size, times if row.first_calls is None else time_new_process(rig, command, row, args.rounds)
 
 
 def ratio_max(row: Row, size: int, alone_s: float, chat_adds_s: float) -> float | None:

@@ -18,7 +18,7 @@ Reply = Literal["whole", "stream", "quiet-stream", "usage-stream"]
 WORDS = ["the", "quick", "brown", "fox", "jumps", "over", "a", "lazy", "dog", "42", '"quoted"', "lines\nof", "code(x)"]
 FOREIGN_WORDS = ["größer", "déjà", "лимит", "очередь", "速率限制", "キュー", "🙂"]
 MODELS = {"openai": "gpt-bench", "anthropic": "claude-bench", "embeddings": "gpt-bench"}
-TOOLS, TOOLS_BYTES, AGENT_STEP_BYTES = 50, 40_000, 2300
+TOOLS_MAX, TOOL_BYTES, AGENT_STEP_BYTES = 50, 800, 2300
 OUTPUT_MAX = 4096
 IDS_PER_INPUT = 250
 
@@ -65,7 +65,8 @@ def image(size: int, api: Api) -> Json:
 def agent(size: int, api: Api) -> Json:
     """Returns the definitions of tools, and a history of their calls."""
     messages: list[Json] = [{"role": "user", "content": text(500)}]
-    for n in range(max(1, (size - TOOLS_BYTES) // AGENT_STEP_BYTES)):
+    tool_count = min(size // 2 // TOOL_BYTES, TOOLS_MAX)
+    for n in range((size - tool_count * TOOL_BYTES) // AGENT_STEP_BYTES):
         said, result, arguments = text(300, n), text(1500, n), {"field_0": text(100, n)}
         if api == "anthropic":
             use = {"type": "tool_use", "id": f"t{n}", "name": "tool_1", "input": arguments}
@@ -79,7 +80,7 @@ def agent(size: int, api: Api) -> Json:
             messages.append({"role": "tool", "tool_call_id": f"t{n}", "content": result})
     fields = {f"field_{n}": {"type": "string", "description": text(50, n)} for n in range(6)}
     schema = {"type": "object", "properties": fields, "required": list(fields)[:2]}
-    tools = [{"name": f"tool_{n}", "description": text(150, n)} for n in range(TOOLS)]
+    tools = [{"name": f"tool_{n}", "description": text(150, n)} for n in range(tool_count)]
     if api == "anthropic":
         return {"messages": messages, "tools": [{**tool, "input_schema": schema} for tool in tools]}
     functions = [{"type": "function", "function": {**tool, "parameters": schema}} for tool in tools]
