@@ -41,7 +41,8 @@ export async function passThrough(
   );
   // The users of node-fetch expect a Node.js stream.
   const stream = original instanceof Readable ? nodeStream(body) : webStream(body, signal);
-  dropped.register(stream, body);
+  // A registration keeps the whole request in memory until a full collection, and most bodies end without one.
+  body.onFull = () => dropped.register(stream, body);
   if (stream instanceof Readable) {
     const NodeResponse = response.constructor as new (body: Readable, init: object) => Response;
     return new NodeResponse(stream, { status, statusText, headers, url, counter: Number(redirected) });

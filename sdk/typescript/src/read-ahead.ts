@@ -25,8 +25,10 @@ export interface Bounds {
   pausedMs: number;
 }
 
-/** It refers to the application's stream only during a read, so that a dropped stream can be collected. */
+/** Once its buffer has been full, it refers to the application's stream only during a read, so that can be collected. */
 export class ReadAhead {
+  /** Called the first time that the body cannot continue without the application. */
+  onFull: (() => void) | undefined;
   readonly #chunks: Uint8Array[] = [];
   #bytes = 0;
   #isFilling = false;
@@ -105,6 +107,10 @@ export class ReadAhead {
     this.#isFilling = false;
     const idleMs = this.#wasRead ? bounds.pausedMs : bounds.unreadMs;
     if (this.#isDropped) this.drop();
-    else if (!this.#end) this.#stopTimer = after(idleMs, () => observer.onIdle(idleMs), true);
+    else if (!this.#end) {
+      this.#stopTimer = after(idleMs, () => observer.onIdle(idleMs), true);
+      this.onFull?.();
+    }
+    this.onFull = undefined;
   }
 }
