@@ -6,7 +6,7 @@ import functools
 import itertools
 import warnings
 from collections.abc import Mapping
-from typing import Any, Callable, Generic, Optional, TypeVar
+from typing import TYPE_CHECKING, Any, Callable, Generic, Optional, TypeVar
 
 from . import _limited
 from ._core import wire
@@ -41,18 +41,6 @@ _NO_TRUTH_VALUE = (
 )
 _last_failure = [object()]
 """Replaced whenever an acquire of this process ends without a lease."""
-
-
-class _UsedOnLookup:
-    """A method whose lookup counts as a use, because a task that is cancelled early never runs the method's body."""
-
-    def __init__(self, method: Any) -> None:
-        self._method = method
-
-    def __get__(self, acquire: Optional[BaseAcquire[Any, Any]], kind: Optional[type[Any]] = None) -> Any:
-        if acquire is not None:
-            acquire._is_unused = False
-        return self._method.__get__(acquire, kind)
 
 
 class BaseAcquire(Generic[R, L]):
@@ -93,10 +81,13 @@ class BaseAcquire(Generic[R, L]):
         self._failure_before = _last_failure[0]
         self._is_unused = True
 
-    def __init_subclass__(cls) -> None:
-        super().__init_subclass__()
-        if "open" in vars(cls):
-            cls.open = _UsedOnLookup(vars(cls)["open"])  # type: ignore[attr-defined]
+    if not TYPE_CHECKING:  # Type checkers would accept any attribute.
+
+        def __getattribute__(self, name: str) -> Any:
+            # The lookup counts as a use, because a task that is cancelled early never runs the method's body.
+            if name == "open":
+                self._is_unused = False
+            return object.__getattribute__(self, name)
 
     def __bool__(self) -> bool:
         self._is_unused = False
