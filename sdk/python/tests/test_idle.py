@@ -9,7 +9,7 @@ import pytest
 from test_wrap import CHAT, ONE_CALL, PATH, SDKS, chat
 from waiting import eventually
 
-from ratequeue._wrap import idle
+from ratequeue._wrap import idle, prefetch
 
 
 @pytest.fixture(autouse=True)
@@ -25,7 +25,7 @@ def released(s):
 
 @pytest.mark.parametrize("name", ["openai-async", "anthropic-async"])
 def test_a_stream_that_is_left_ends_with_the_providers_work_and_stays_readable(name, setup, monkeypatch):
-    monkeypatch.setattr(idle, "READ_AHEAD_AFTER", 0.01)
+    monkeypatch.setattr(prefetch, "READ_AHEAD_AFTER", 0.01)
     s, sdk = setup(latency_s=0.4), SDKS[name]
 
     async def test(wrapped, original):
@@ -39,7 +39,7 @@ def test_a_stream_that_is_left_ends_with_the_providers_work_and_stays_readable(n
 
 
 def test_reads_alternate_with_the_read_ahead(setup, monkeypatch):
-    monkeypatch.setattr(idle, "READ_AHEAD_AFTER", 0)
+    monkeypatch.setattr(prefetch, "READ_AHEAD_AFTER", 0)
     s = setup(latency_s=0.2)
 
     async def test(wrapped, _):
@@ -54,7 +54,7 @@ def test_reads_alternate_with_the_read_ahead(setup, monkeypatch):
 
 @pytest.mark.parametrize("end", ["hang", "cut"])
 def test_the_read_ahead_ends_with_a_close_and_keeps_an_error(end, setup, monkeypatch):
-    monkeypatch.setattr(idle, "READ_AHEAD_AFTER", 0)
+    monkeypatch.setattr(prefetch, "READ_AHEAD_AFTER", 0)
     s = setup(script=[{"status": 200, "chunks": [{"text": "first"}], "end": end}])
 
     async def run():
