@@ -23,7 +23,7 @@ PAGES = {
     "docs/costs.md": 0,
     "docs/pace.md": 0,
     "docs/fast-grants.md": 0,
-    "docs/recipes.md": 16,
+    "docs/recipes.md": 15,
     "docs/troubleshooting.md": 0,
     "docs/guarantees.md": 0,
     "docs/reference/api-resources.md": 0,

@@ -9,6 +9,7 @@ import provider
 import pytest
 import ratequeue
 import readme
+from manual import ROOT
 from openai import OpenAI
 from ratequeue.testing import Node
 
@@ -96,9 +97,14 @@ def test_the_prices_of_audio_apply_as_the_page_says(
     assert billed == {"paid/whisper-1": (6_000, 0), "paid/tts-1": (15_000, 0)}
 
 
+def notify_script() -> readme.Block:
+    [script] = [block for block in readme.blocks((ROOT / "docs/product.md").read_text()) if "notices.db" in block.text]
+    return script
+
+
 @pytest.mark.usefixtures("tenants")
-def test_each_tenant_gets_one_notice_from_80_percent(example: Example, shell: readme.Shell, node: Node) -> None:
-    script = example(RECIPES, "notices.db")
+def test_each_tenant_gets_one_notice_from_80_percent(shell: readme.Shell, node: Node) -> None:
+    script = notify_script()
     # More than a page of the template's stats, and all fuller than the tenant that has just reached 80 %.
     spent = {f"tenant:t{n}": "99.00" for n in range(1_001)} | {"tenant:at": "80.00", "tenant:below": "79.99"}
     with ratequeue.Client(node.url) as client, ThreadPoolExecutor(16) as threads:
@@ -110,8 +116,8 @@ def test_each_tenant_gets_one_notice_from_80_percent(example: Example, shell: re
 
 
 @pytest.mark.usefixtures("tenants")
-def test_a_tenant_with_a_new_cap_gets_another_notice(example: Example, shell: readme.Shell, node: Node) -> None:
-    script = example(RECIPES, "notices.db")
+def test_a_tenant_with_a_new_cap_gets_another_notice(shell: readme.Shell, node: Node) -> None:
+    script = notify_script()
     with ratequeue.Client(node.url) as client:
         client.resources.set_usage("tenant:acme", {"spend_per_month": "90.00"})
     assert shell.run(script).strip() == "tenant:acme has used 90%"

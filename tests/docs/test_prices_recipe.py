@@ -7,6 +7,7 @@ import ratequeue
 import readme
 from genai_prices import Usage, calc_price
 from manual import ROOT
+from openai import OpenAI
 
 BILLED = {
     "gpt-4o": {"input": 1_201, "cache_read": 4_096, "output": 333},
@@ -25,7 +26,7 @@ def catalog_spend(model, billed):
     return math.ceil(calc_price(Usage(**tokens), model, provider_id=provider).total_price * 1_000_000)
 
 
-def test_a_tenant_is_charged_the_catalogs_price_and_keeps_its_spend_after_an_update(node, shell):
+def test_a_tenant_is_charged_the_catalogs_price_and_keeps_its_spend_after_an_update(node, account, shell):
     section = (ROOT / "docs/recipes.md").read_text().partition("## Prices from a catalog")[2]
     script, apply = readme.blocks(section)[:2]
     shell.run(script)
@@ -38,7 +39,9 @@ def test_a_tenant_is_charged_the_catalogs_price_and_keeps_its_spend_after_an_upd
                 lease.report(load, billed=billed)
             expected += catalog_spend(model, billed)
             assert client.stats("tenant:acme")["limits"]["spend_per_month"]["used"] == expected
-        # Not `NotFound`, which the clients let pass for a model that a form names.
-        with pytest.raises(ratequeue.ConfigurationError, match="price") as raised, client.acquire("priced/whisper-1"):
-            pass
-        assert not isinstance(raised.value, ratequeue.NotFound)
+        # A transcription names its model in a form, not in JSON.
+        unlimited = OpenAI(base_url=f"{account.url}/v1", api_key="test")
+        audio = ratequeue.wrap(unlimited, "priced/{model}", client=client, lane="acme").audio
+        with pytest.raises(ratequeue.NotFound):
+            audio.transcriptions.create(model="whisper-1", file=("a.wav", b"audio"))
+    assert account.counts()["requests"] == 0
