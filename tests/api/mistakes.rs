@@ -59,3 +59,13 @@ async fn a_pattern_or_the_name_of_a_template_leads_to_the_template_commands() {
         assert!(!response.problem(404, "resource-not-found").text.contains("template"));
     }
 }
+
+#[tokio::test]
+async fn a_limit_on_requests_needs_the_cost_one() {
+    let node = InProcessNode::start().await;
+    let with_cost = |cost| json!({"limits": {"rpm": {"kind": "rate", "quota": 2, "window_ms": 60_000, "cost": cost}}});
+    let rejected = node.client.put("/v1/resources/r", with_cost("requests")).await;
+    assert!(rejected.is(400).str("detail").contains("must be one"), "{}", rejected.text);
+    node.client.put("/v1/resources/r", with_cost("one")).await.is(201);
+    node.client.patch("/v1/resources/r", with_cost("request")).await.is(400);
+}

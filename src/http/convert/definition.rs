@@ -55,6 +55,10 @@ fn cost(limit: &str, text: &str) -> Result<Cost, Failure> {
     match text {
         "one" => Ok(Cost::One),
         "load" => Ok(Cost::Load),
+        // A load without that dimension would pass the limit uncounted.
+        "request" | "requests" => Err(Failure::bad_request(format!(
+            "limits.{limit}.cost must be one to count requests. {text} would be a dimension of the load."
+        ))),
         dimension => match existing_name(dimension) {
             Ok(name) => Ok(Cost::Dimension(name)),
             Err(bad) => Err(Failure::bad_request(format!(
