@@ -199,11 +199,14 @@ BACKGROUND = {"background": True, "max_output_tokens": 800}
         (LOAD, "/v1/responses", BACKGROUND, EMPTY, 10_500, "has no usage"),
         (LOAD, "/v1/responses", {**BACKGROUND, "max_output_tokens": 5}, EMPTY, 7500, "has no usage"),
         (None, "/v1/images/generations", {}, EXACT, 2500, None),
-        ({"output": 500}, PATH, CHAT, EXACT, 1000, "input is not billed"),
+        ({"output": 500}, PATH, CHAT, EXACT, 2500, None),
+        ({"pages": 5}, PATH, CHAT, EXACT, 5, "input is not billed"),
     ],
 )
 def test_an_inexact_bill_warns_once_and_keeps_the_given_load(load, path, body, reply, spend, warning, priced, caplog):
     s = priced(script=[reply] * 2)
+    if "pages" in (load or ()):
+        s.client.resources.patch(s.name, {"prices": {"pages": 1_000_000}})
     with ratequeue.wrap(httpx.Client(), s.name, load=load, provider="openai", client=s.client) as http:
         for _ in range(2):
             http.post(s.url + path, json=body).raise_for_status()

@@ -218,12 +218,14 @@ test("an inexact bill warns once, and keeps the given load", async (t) => {
     [given, "/v1/responses", background, empty, 9500, "no usage"],
     [given, "/v1/responses", { ...background, max_output_tokens: 5 }, empty, 7500, "no usage"],
     [undefined, "/v1/images/generations", {}, exact, ONE_CALL, ""],
-    [{ output: 500 }, PATH, chat, exact, 200, "input is not billed"],
+    [{ output: 500 }, PATH, chat, exact, ONE_CALL, ""],
+    [{ pages: 5 }, PATH, chat, exact, 5, "input is not billed"],
   ] as const;
   for (const [n, [load, path, body, reply, spend, warning]] of cases.entries()) {
     await t.test(`case ${n}`, async (t) => {
       const script = Array(2).fill({ status: 200, ...reply });
       const { rq, url, spent, warnings } = await priced(t, `inexact${n}`, { script });
+      if (load && "pages" in load) await rq.resources.patch(`inexact${n}`, { prices: { pages: 1_000_000 } });
       const send = rq.fetch(`inexact${n}`, { load, provider: "openai" });
       for (const _ of script) await (await send(url + path, { ...POST, body: JSON.stringify(body) })).text();
       assert.equal(await spent(), 2 * spend);

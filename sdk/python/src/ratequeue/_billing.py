@@ -158,7 +158,7 @@ class Bill:
 
 def is_billed_by_tokens(load: Load) -> bool:
     """Returns False for a load of another kind. Its resource has prices for that load, and maybe none for input."""
-    return isinstance(load, Mapping) and (not load or has_input(load))
+    return isinstance(load, Mapping) and (not load or has_tokens(load))
 
 
 def is_token(dimension: str) -> bool:
@@ -174,9 +174,9 @@ def seconds_in(body: Any) -> Optional[int]:
     return next(map(math.ceil, valid), None)
 
 
-def has_input(load: Mapping[str, int]) -> bool:
-    """Returns True if a load has the dimension that the price of input applies to."""
-    return "input" in load or "input_tokens" in load
+def has_tokens(load: Mapping[str, int]) -> bool:
+    """Returns True if a load has a dimension that the price of input or of output applies to."""
+    return not load.keys().isdisjoint(("input", "input_tokens", "output", "output_tokens"))
 
 
 def is_served(response: Any) -> bool:
@@ -192,8 +192,12 @@ def is_served(response: Any) -> bool:
 
 
 def warn_if_input_is_free(resource: str, load: Load) -> None:
-    """Warns about a priced prompt whose load has dimensions, but none for the input."""
-    if isinstance(load, Mapping) and load and load.keys().isdisjoint(_usage.DIMENSIONS_WITH_INPUT):
+    """Warns about a priced prompt whose load has its own prices, and no dimension for the input."""
+    if (
+        isinstance(load, Mapping)
+        and not is_billed_by_tokens(load)
+        and load.keys().isdisjoint(_usage.DIMENSIONS_WITH_INPUT)
+    ):
         warn_once(("free input", resource), "input is not billed on %s: add 'input' to the load", resource)
 
 

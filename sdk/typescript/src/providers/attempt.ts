@@ -2,7 +2,7 @@
 
 import type { Billed, Feedback, Load, Resource } from "../types.js";
 import { usageIn } from "./bedrock.js";
-import { Bill, fitsRelease, hasInput, type Items, NOTHING_BILLED, omitsInput, omitsTokens } from "./bill.js";
+import { Bill, fitsRelease, hasTokens, type Items, NOTHING_BILLED, omitsInput, omitsTokens } from "./bill.js";
 import type { Tokens } from "./caps.js";
 import { dimensionsOf } from "./dimensions.js";
 import { type Estimates, mirrorsProvider, needsUsage } from "./estimates.js";
@@ -80,7 +80,7 @@ export class Attempt {
 
   constructor(readonly plan: Plan) {
     const { endpoint, prompt, load, isEstimate, isPriced = false } = plan;
-    this.#billsTokens = isPriced && !isEstimate && hasInput(load);
+    this.#billsTokens = isPriced && !isEstimate && hasTokens(load);
     const isReported = this.#billsTokens || (isPriced && hasSeconds(load));
     this.#countsTokens = endpoint.mayHaveUsage && (prompt !== undefined || isEstimate || isReported);
   }
@@ -266,7 +266,7 @@ export class Attempt {
     const { load, prompt, isEstimate } = this.plan;
     const isGiven = !isEstimate && Object.keys(load).length > 0;
     // A resource has prices for the parts of its loads, so another kind of load may come without a price for input.
-    if (typeof load === "number" || (isGiven && !hasInput(load))) return false;
+    if (typeof load === "number" || (isGiven && !hasTokens(load))) return false;
     // The application's load pays for a request without a prompt or usage, such as a new batch.
     if (!prompt) return this.#response !== undefined && (!isGiven || Object.values(counts).some(Boolean));
     if (isEstimate || this.#runsInBackground) return true;
@@ -278,7 +278,7 @@ export class Attempt {
     const { load, prompt, work } = this.plan;
     const hasUnits = (prompt ?? work?.unit) !== undefined || Object.values(bill.counts).some(Boolean);
     // A load of another kind has none of these units, which would make the request free.
-    const isComplete = this.#isItemized(bill) || (hasUnits && !hasInput(load));
+    const isComplete = this.#isItemized(bill) || (hasUnits && !hasTokens(load));
     return isComplete ? this.#itemize(bill) : { units: dimensionsOf(used), guessed: {} };
   }
 

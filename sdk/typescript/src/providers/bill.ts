@@ -147,15 +147,15 @@ export function omitsTokens(load: Load): boolean {
   return names.length > 0 && !names.some((name) => TOKEN_DIMENSION.test(name));
 }
 
-/** Returns true if a load has the dimension that the price of input applies to. */
-export function hasInput(load: Load): boolean {
-  return typeof load !== "number" && ("input" in load || "input_tokens" in load);
+/** Returns true if a load has a dimension that the price of input or of output applies to. */
+export function hasTokens(load: Load): boolean {
+  return typeof load !== "number" && Object.keys(load).some((name) => /^(in|out)put(_tokens)?$/.test(name));
 }
 
-/** Returns true if a load has dimensions, but none for the input. */
+/** Returns true if a load has its own prices, and no dimension for the input. */
 export function omitsInput(load: Load): boolean {
   const names = Object.keys(load);
-  return names.length > 0 && !names.some((name) => DIMENSION_WITH_INPUT.test(name));
+  return names.length > 0 && !hasTokens(load) && !names.some((name) => DIMENSION_WITH_INPUT.test(name));
 }
 
 /** Returns the known counts of a usage object. */

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Optional
 
-from .._billing import NOTHING, Items, has_input, is_billed_by_tokens, warn_if_input_is_free
+from .._billing import NOTHING, Items, has_tokens, is_billed_by_tokens, warn_if_input_is_free
 from .._core.feedback import Ending, Feedback, Observation, Outcome
 from .._core.limits import View
 from .._core.log import warn_once
@@ -50,7 +50,7 @@ class Exchange:
         # A load of 1 counts requests, so tokens must not be reported against it.
         self._counts_requests = load == 1 and bool(request.format)
         # A load of tokens that the user gave for prompts must not be the price of any other request.
-        self._bills_tokens = priced and not estimated and isinstance(load, Mapping) and has_input(load)
+        self._bills_tokens = priced and not estimated and isinstance(load, Mapping) and has_tokens(load)
         bills_seconds = priced and isinstance(load, Mapping) and "seconds" in load
         reads_usage = request.has_prompt or estimated or self._bills_tokens or bills_seconds
         self._counts_tokens = not self._counts_requests and reads_usage and request.may_have_usage
