@@ -42,6 +42,8 @@ def small_cap(view: View, maximum: int) -> Optional[int]:
 def reserve(estimate: Tokens, maximum: int, views: Sequence[View]) -> Tokens:
     """Raises the output of an estimate towards ``maximum``, if one of the resources that may grant it has such a cap."""
     quota = max((small_cap(view, maximum) or 0 for view in views if not is_adaptive(view)), default=0)
+    if not quota:
+        return estimate
     # The other limits must not be blocked either, or keep what is not used.
     for limit in (limit for view in views for limit in view["limits"].values() if limit.get("cost") in _OUTPUT_COSTS):
         if limit.get("kind") == "rate" and limit.get("true_up") in ("debit_only", "none"):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import functools
 import json
 import sys
 from collections.abc import Mapping, Sequence
@@ -30,6 +31,16 @@ class Member:
     client: Any
     """A wrapped SDK client."""
     provider: str
+    _latest: list[Any] = field(default_factory=lambda: [(None, "", "")], init=False, repr=False, compare=False)
+    """The base URL, the path and the result of the last :meth:`url_of`."""
+
+    def url_of(self, path: str) -> str:
+        """Returns the URL of a path. The SDK is slow to build one, and each request needs that of every member."""
+        base_url, known_path, url = self._latest[0]
+        if base_url is not self.client.base_url or known_path != path:
+            base_url, url = self.client.base_url, str(self.client._prepare_url(path))
+            self._latest[0] = (base_url, path, url)
+        return str(url)
 
     def request(self, *args: Any, **kwargs: Any) -> Any:
         """Calls the SDK's own method. The first member's client is the pool, whose ``request`` is the router's."""
@@ -55,16 +66,19 @@ class Candidate:
     """
 
     def __init__(self, core: Core, member: Member, plan: Attempt, path: str) -> None:
-        url = str(member.client._prepare_url(path))
+        self._plan, self._url = plan, member.url_of(path)
         self.member = member
         self.is_probe = False
         self._clock = core.clock
         self._began = core.clock()
-        self._by_first = plan.on(member.name, member.provider, url)
-        self._by_own = plan.on(member.name, member.provider, url, own_model=True)
+        self._by_first = plan.on(member.name, member.provider, self._url)
         self._memory = core.learned(f"{self._by_first.resource} {member.client.base_url}", _Memory)
         self.health = self._memory.health
         self.attempt = self._by_own if self._memory.uses_own_model else self._by_first
+
+    @functools.cached_property
+    def _by_own(self) -> Attempt:
+        return self._plan.on(self.member.name, self.member.provider, self._url, own_model=True)
 
     @property
     def has_other_name(self) -> bool:
@@ -124,7 +138,7 @@ class Deployments:
         # The SDK builds a request only with credentials, which may have to be fetched, and the winner is not known yet.
         request = httpx_like.library(self.first._client).Request(
             "POST",
-            self.first._prepare_url(options.url),
+            self.members[0].url_of(options.url),
             headers=headers,
             content=json.dumps({**options.json_data, **(options.extra_json or {})}, default=str),
         )
