@@ -13,7 +13,6 @@ use ratequeue_api::client::Held;
 use ratequeue_api::lease::{LeaseState, Load};
 
 use crate::args::OnUnavailable;
-use crate::cold_start::Creator;
 use crate::local::{self, Decision, Grant};
 use crate::options::Options;
 use crate::provider::request::{Request, Tokens};
@@ -74,7 +73,9 @@ pub async fn admit(
 ) -> Result<Option<(Permit, Loads)>, Rejection> {
     let may_skip =
         request.is_limited_separately && request.model.is_some() && proxy.args.resource.has_model();
-    let _creator = if may_skip { warm_up(proxy, resource).await } else { None };
+    if may_skip {
+        warm_up(proxy, resource).await;
+    }
     if !(may_skip && resource.definition().has_only_provider_quotas()) {
         return admit_maximum(proxy, resource, request, options).await.map(Some);
     }
@@ -95,7 +96,7 @@ pub async fn admit_unless_tokens_count(
         Some(limit) => Err(Rejection::counts_tokens(&resource.name, limit)),
         None => Ok(()),
     };
-    let creator = warm_up(proxy, resource).await;
+    warm_up(proxy, resource).await;
     let needs_read = match check() {
         // An old copy is enough to switch to another profile, but not to fail.
         Err(error) if token_limits == TokenLimits::All || resource.is_fresh() => return Err(error),
@@ -103,14 +104,12 @@ pub async fn admit_unless_tokens_count(
         Ok(()) => resource.definition().limits.is_empty(),
     };
     let (permit, loads) = admit_maximum(proxy, resource, request, options).await?;
-    drop(creator);
 
     let Permit::Lease(held) = permit else { return check().map(|()| (permit, loads)) };
     if !needs_read {
         refresh_in_background(proxy, resource);
         return Ok((Permit::Lease(held), loads));
     }
-    // The grant may have created the resource from a template.
     resource.refresh(&proxy.client).await;
     let Err(error) = check() else { return Ok((Permit::Lease(held), loads)) };
     if let Err(cause) = held.abandon().await {
@@ -135,8 +134,9 @@ async fn admit_maximum(
     options: &Options,
 ) -> Result<(Permit, Loads), Rejection> {
     let maximum = maximum::of(request);
-    let may_reserve = maximum > resource.estimate(request).output;
-    let _creator = if may_reserve { warm_up(proxy, resource).await } else { None };
+    if maximum > resource.estimate(request).output {
+        warm_up(proxy, resource).await;
+    }
 
     let (began, estimate) = (Instant::now(), resource.estimate(request));
     let reserved = maximum::reserve(estimate, maximum, &resource.definition());
@@ -173,7 +173,6 @@ async fn admit_estimate(
         let capped = if rejection.exceeds_budget() {
             resource.estimate_without_precaution(request)
         } else if rejection.is_too_large() {
-            // The instance of a template does not exist before its first grant.
             if !resource.reread(&proxy.client).await
                 && let Some(excess) = rejection.excess
             {
@@ -255,11 +254,10 @@ fn acquire_body(
 }
 
 /// Waits for a definition that has never been read, unless no node could return it.
-async fn warm_up(proxy: &Proxy, resource: &Resource) -> Option<Creator> {
-    if all_down_until(proxy).is_some() {
-        return None;
+async fn warm_up(proxy: &Proxy, resource: &Resource) {
+    if resource.definition().limits.is_empty() && all_down_until(proxy).is_none() {
+        Box::pin(resource.warm_up(&proxy.client)).await;
     }
-    Box::pin(resource.warm_up(&proxy.client)).await
 }
 
 /// Returns the end of the current outage of all resources: an acquire has failed, and so have the

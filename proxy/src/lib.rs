@@ -29,7 +29,6 @@ mod admission;
 mod args;
 mod body;
 mod buffer;
-mod cold_start;
 mod departure;
 mod exchange;
 mod handler;

@@ -10,7 +10,6 @@ use ratequeue_api::caps::OPEN_QUOTA;
 use ratequeue_api::client::{Client, Report};
 use tokio::sync::Notify;
 
-use crate::cold_start::{ColdStart, Creator, Read};
 use crate::local::LocalLimiter;
 use crate::provider::estimate::Estimates;
 use crate::provider::feedback::Feedback;
@@ -22,6 +21,8 @@ const RESOURCES_MAX: usize = 1_024;
 const FRESH: Duration = Duration::from_secs(60);
 /// Time for one read of the limits, and until a failed read is repeated.
 const READ: Duration = Duration::from_secs(1);
+/// Time for which a resource that could not be read delays no request.
+const UNREADABLE: Duration = Duration::from_secs(60);
 
 /// The part of a resource's queue in which a request waits.
 #[derive(Debug, Clone)]
@@ -76,7 +77,8 @@ pub struct Resource {
     /// Wakes the queued requests when an outage begins.
     pub outage: Notify,
     definition: Mutex<Arc<Definition>>,
-    cold_start: ColdStart,
+    /// Held while requests wait for the first read. Has the time at which that last failed.
+    first_read: tokio::sync::Mutex<Option<Instant>>,
     fresh_until: Mutex<Option<Instant>>,
     /// Held during a read, so that concurrent requests share it. Has the start of the last read,
     /// and whether it succeeded.
@@ -144,7 +146,7 @@ impl Resource {
     pub async fn refresh(&self, client: &Client) {
         let mut last = self.reading.lock().await;
         if !self.is_fresh() {
-            *last = Some((Instant::now(), self.read(client).await == Read::Found));
+            *last = Some((Instant::now(), self.read(client).await));
         }
     }
 
@@ -154,30 +156,28 @@ impl Resource {
         let mut last = self.reading.lock().await;
         match *last {
             Some((began, is_read)) if began > asked => is_read,
-            Some(_) | None => {
-                last.insert((Instant::now(), self.read(client).await == Read::Found)).1
-            }
+            Some(_) | None => last.insert((Instant::now(), self.read(client).await)).1,
         }
     }
 
-    /// Waits for the definition if it has never been read.
-    pub async fn warm_up(&self, client: &Client) -> Option<Creator> {
-        if !self.definition().limits.is_empty() {
-            return None;
+    /// Waits for the definition if it has never been read, because a request's load depends on it.
+    /// Concurrent requests share the read.
+    pub async fn warm_up(&self, client: &Client) {
+        let mut failed_at = self.first_read.lock().await;
+        let is_known = !self.definition().limits.is_empty();
+        if is_known || failed_at.is_some_and(|at| at.elapsed() < UNREADABLE) {
+            return;
         }
-        let read = async {
-            let result = self.read(client).await;
-            if result == Read::Failed {
-                // The read after the grant is still due.
-                self.expire();
-            }
-            result
-        };
-        self.cold_start.wait(read).await
+        if !self.read(client).await {
+            // The read after the grant is still due.
+            self.expire();
+            *failed_at = Some(Instant::now());
+        }
     }
 
-    async fn read(&self, client: &Client) -> Read {
-        let is_read = match tokio::time::timeout(READ, client.resource_as(&self.name)).await {
+    /// Returns true if the definition was found.
+    async fn read(&self, client: &Client) -> bool {
+        let is_read = match tokio::time::timeout(READ, client.definition_as(&self.name)).await {
             Ok(Ok(Some(definition))) => {
                 *self.definition.lock() = Arc::new(definition);
                 true
@@ -186,15 +186,15 @@ impl Resource {
                 self.warn_once("cannot read the limits", &error);
                 false
             }
-            // The next grant may create the resource from a template, and should then read it.
+            // The resource may exist by the next grant, which should then read it.
             Ok(Ok(None)) => {
                 self.expire();
-                return Read::Missing;
+                return false;
             }
             Err(_) => false,
         };
         *self.fresh_until.lock() = Some(Instant::now() + if is_read { FRESH } else { READ });
-        if is_read { Read::Found } else { Read::Failed }
+        is_read
     }
 
     /// Logs each kind of problem once per resource.

@@ -20,19 +20,30 @@ use crate::node::Node;
 const FREE_NAME_WAIT: Duration = Duration::from_secs(1);
 
 impl Service {
-    /// Reads a resource linearizably.
+    /// Reads a resource linearizably. With `or_template`, that may be an instance which an acquire
+    /// has yet to create.
     ///
     /// # Errors
     /// The resource does not exist.
     pub async fn get(
         &self,
         name: &ResourceName,
+        or_template: bool,
         context: &RequestContext,
     ) -> Result<Routed<ResourceView>, ServiceError> {
         let router = Router::new(&self.node, context, RequestKind::Read)?;
+        let instance_of = |template: ResourceView| ResourceView {
+            name: name.clone(),
+            template: Some(template.name),
+            lineage: None,
+            ..template
+        };
         let read = async |group: Group| {
             group.read_barrier().await?;
-            let view = group.read_now(|state, now| state.resource_at(name, now));
+            let view = group.read_now(|state, now| {
+                let future = || state.template_of(name).filter(|_| or_template).map(instance_of);
+                state.resource_at(name, now).or_else(future)
+            });
             let view = view.ok_or_else(|| ServiceError::resource_not_found(name))?;
             if name.is_template() {
                 context.caller.check_all(Action::Read, &view.reach())?;

@@ -295,3 +295,22 @@ async fn a_put_on_an_instance_checks_if_match_against_its_version() {
     // The override has a quota of 50, and keeps the usage of 4.
     assert_eq!(client.stats("user:1").await["limits"]["tpm"]["remaining"], 46);
 }
+
+#[tokio::test]
+async fn a_read_can_return_the_instance_that_an_acquire_would_create() {
+    let node = node_with_users(concurrency(1)).await;
+    let client = &node.client;
+    client.put("/v1/templates/paid", template("user:paid:*", concurrency(2))).await.is(201);
+    let read =
+        async |name: &str| client.get(&format!("/v1/resources/{name}?or_template=true")).await;
+
+    for name in ["user:1", "user:paid:1"] {
+        let mut before = read(name).await.is(200).body.clone();
+        client.get(&format!("/v1/resources/{name}")).await.problem(404, "resource-not-found");
+        client.granted(name, json!({})).await;
+        let after = read(name).await.is(200).body.clone();
+        before["effective_index"] = after["effective_index"].clone();
+        assert_eq!(before, after);
+    }
+    read("other").await.problem(404, "resource-not-found");
+}

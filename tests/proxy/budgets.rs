@@ -114,9 +114,7 @@ async fn a_rejection_by_a_budget_is_not_attributed_to_the_resource() {
     let tokens = |quota| json!({"t": {"kind": "rate", "quota": quota, "window_ms": 3_600_000}});
     client.create("user:small", tokens(100)).await;
     client.create("user:default", tokens(1_000)).await;
-    // The proxy cannot read a template's instance before its first grant, so it infers the
-    // instance's limits from rejections. It must not mistake a budget's rejection for one by the
-    // instance.
+    // The proxy must not mistake a budget's rejection for one by the resource.
     let budgets = ["user:{metadata.user=default}"];
     let template = json!({"match": "new/*", "limits": tokens(1_000), "budgets": budgets});
     client.put("/v1/templates/new", template).await.is(201);

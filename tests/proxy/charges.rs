@@ -50,7 +50,6 @@ async fn an_estimate_above_the_quota_is_capped_before_the_limits_are_known() {
     let setup = Setup::start(&[]).await;
     let limits = json!({"itpm": per_minute("input", 1_000), "otpm": per_minute("output", 50)});
     setup.define(json!({"limits": limits})).await;
-    // The instance of a template cannot be read before its first grant.
     let template = json!({"match": "llm/new-*", "limits": limits});
     setup.node.client.put("/v1/templates/llm", template).await.is(201);
 

@@ -20,16 +20,14 @@ async fn concurrent_first_requests_reserve_their_maximum() {
     let template = json!({"match": "llm/new-*", "limits": limits});
     setup.node.client.put("/v1/templates/llm", template).await.is(201);
 
-    // Each request reserves 510 tokens. The exception is the request that creates a template's
-    // instance: the proxy does not know the limits yet, so it reserves only the estimate of 210.
-    // Of 15 requests, `held` fit the quota of 5,000, and the others wait.
-    for (model, held, used) in [("m", 9, 9 * 510), ("new-1", 10, 210 + 9 * 510)] {
+    // Each request reserves 510 tokens. So of 15 requests, 9 fit the quota of 5,000, and 6 wait.
+    for model in ["m", "new-1"] {
         let body = CHAT.replace(r#""m""#, &json!(model).to_string());
         let requests: Vec<_> =
             (0..15).map(|_| send(setup.proxy.chat().body(body.clone()))).collect();
         let resource = format!("llm%2F{model}");
-        let stats = wait_for_stat(&setup.node.client, &resource, "/queue_depth", 15 - held).await;
-        assert_eq!(stats["limits"]["day"]["used"], used);
+        let stats = wait_for_stat(&setup.node.client, &resource, "/queue_depth", 6).await;
+        assert_eq!(stats["limits"]["day"]["used"], 9 * 510);
 
         for _ in &requests {
             setup.upstream.next().await.1.respond(200, "", USAGE).await;

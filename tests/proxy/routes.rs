@@ -83,7 +83,6 @@ async fn only_a_token_limit_selects_the_profile_of_a_plain_route() {
     assert_eq!(setup.load_of("m", setup.proxy.chat_at(INTERACTIONS), JSON, USAGE).await, 1);
 
     setup.node.client.create("llm%2Fstored", token_limits()).await;
-    // The instance of a template cannot be read before its first grant, which is then refunded.
     setup.node.client.define("new", json!({"match": "llm/new*", "limits": token_limits()})).await;
     for model in ["stored", "new"] {
         for requests in [1, 2] {

@@ -116,15 +116,24 @@ impl Client {
 
     /// Returns a resource, or `None` if it does not exist.
     pub async fn resource(&self, name: &str) -> Result<Option<ResourceView>, ClientError> {
-        self.resource_as(name).await
+        self.read_resource(name, "").await
     }
 
-    /// Like [`Client::resource`], parsed as `T`.
-    pub async fn resource_as<T: DeserializeOwned>(
+    /// Returns the definition that an acquire of a name would meet, parsed as `T`. For a name without
+    /// a resource, that is its template's.
+    pub async fn definition_as<T: DeserializeOwned>(
         &self,
         name: &str,
     ) -> Result<Option<T>, ClientError> {
-        match self.get(&resource_path(name, "")).await {
+        self.read_resource(name, "?or_template=true").await
+    }
+
+    async fn read_resource<T: DeserializeOwned>(
+        &self,
+        name: &str,
+        query: &str,
+    ) -> Result<Option<T>, ClientError> {
+        match self.get(&resource_path(name, query)).await {
             Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => Ok(None),
             result => result.map(Some),
         }

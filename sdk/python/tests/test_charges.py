@@ -268,8 +268,7 @@ def test_concurrent_token_counts_take_leases_only_for_a_budget(has_budget: bool,
         await asyncio.gather(*(wrapped.messages.count_tokens(model="m", messages=MESSAGES) for _ in range(4)))
 
     SDKS["anthropic-async"].run(s, test)
-    # The request that creates the instance cannot know its settings.
-    assert [row["leases"] for row in s.client.daily_usage(prefix=s.name)] == [4 if has_budget else 1]
+    assert [row["leases"] for row in s.client.daily_usage(prefix=s.name)] == ([4] if has_budget else [])
     assert budget.charged()["requests"] == 4 * has_budget
 
 

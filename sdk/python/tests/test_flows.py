@@ -379,6 +379,29 @@ def test_limits_are_read_once_a_minute() -> None:
     assert (len(played.sent), len(played.background)) == (1, 1)
 
 
+def test_unknown_resources_are_read_at_once_and_only_once() -> None:
+    played = Played(lambda send: answer(send, {**VIEW, "name": send.request.path.split("/")[3].partition("?")[0]}))
+    first, second = (resources.read_unknown(played.core, ["a", "b", "c"]) for _ in range(2))
+    others, own = [next(first), next(first)], next(first)
+    assert [type(each) for each in (*others, own, next(second))] == [Background, Background, Send, Sleep]
+
+    # The second request takes over the read of one that is cancelled.
+    first.close()
+    for each in others:
+        played.run(each.make())
+    played.run(second)
+    played.run(resources.read_unknown(played.core, ["a", "b", "c"]))
+    assert [path for _, path in played.sent] == [f"/v1/resources/{name}?or_template=true" for name in "bca"]
+
+
+def test_a_failed_first_read_delays_no_request_for_a_minute() -> None:
+    played = Played(lambda send: replace(answer(send, {"code": "resource-not-found"}), status=404))
+    for seconds, reads in [(0, 1), (59, 1), (2, 2)]:
+        played.now += seconds
+        played.run(resources.read_unknown(played.core, ["r"]))
+        assert len(played.sent) == reads
+
+
 def test_limits_that_the_key_may_not_read_are_not_requested_every_time(caplog: pytest.LogCaptureFixture) -> None:
     played = Played(lambda send: replace(answer(send, {"code": "forbidden"}), status=403))
     assert [played.run(resources.limits(played.core, "secret")) for _ in range(3)] == [None] * 3

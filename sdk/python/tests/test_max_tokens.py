@@ -62,11 +62,10 @@ def in_tasks(url: str, name: str, finish: threading.Event) -> None:
 def test_concurrent_first_requests_reserve_their_maximum(
     ratequeue_node: Node, client: ratequeue.Client, make: Make, send: Any, is_instance: bool
 ) -> None:
-    name, waiting, charged = make(limits={"day": DAY}), 6, 9 * 2010
+    name = make(limits={"day": DAY})
     if is_instance:
         client.templates.put(name, {"limits": {"day": DAY}}, match=f"{name}/*")
-        # The request that creates the instance has only its estimate.
-        name, waiting, charged = f"{name}/m", 5, charged + 210
+        name = f"{name}/m"
 
     def arrived() -> bool:
         try:
@@ -84,7 +83,7 @@ def test_concurrent_first_requests_reserve_their_maximum(
         finally:
             finish.set()
         sending.result()
-    assert (stats["queue_depth"], stats["limits"]["day"]["used"]) == (waiting, charged)
+    assert (stats["queue_depth"], stats["limits"]["day"]["used"]) == (6, 9 * 2010)
     assert used(client, name) == {"day": 15 * 50}
 
 

@@ -1,7 +1,6 @@
 /** The estimated loads of a client's requests, from what it knows about each resource. */
 
 import type { Terms } from "./acquire.js";
-import { ColdStarts } from "./cold-start.js";
 import type { LoadTooLarge } from "./errors.js";
 import type { Tokens } from "./providers/caps.js";
 import { Estimates } from "./providers/estimates.js";
@@ -24,11 +23,8 @@ export interface Candidate {
 
 export class Estimator {
   readonly #estimates = new Recent<Estimates>();
-  readonly coldStarts: ColdStarts;
 
-  constructor(private readonly cache: ResourceCache) {
-    this.coldStarts = new ColdStarts(cache);
-  }
+  constructor(private readonly cache: ResourceCache) {}
 
   of(resource: string): Estimates {
     const estimates = this.#estimates.get(resource) ?? new Estimates();

@@ -14,7 +14,7 @@ import { estimateBehind } from "./providers/maximum.js";
 import { BILLING } from "./providers/profile.js";
 import type { Recent } from "./recent.js";
 import type { ResourceCache } from "./resource-cache.js";
-import { Cancellation, now } from "./time.js";
+import { Cancellation, now, onAbort, type Signal } from "./time.js";
 import type { Load, Target } from "./types.js";
 import { checkTimeout } from "./validate.js";
 
@@ -110,7 +110,7 @@ export async function acquire(context: Context, routes: Route[], options: PoolOp
 
 /** Calls `start` once the resources are known, or cannot be read. Under overload, the read counts against the timeout. */
 async function whenRead<T>(
-  { estimator, cache, cluster }: Context,
+  { cache, cluster }: Context,
   routes: Route[],
   options: PoolOptions,
   start: (options: PoolOptions, hasWaited: boolean) => Promise<T>,
@@ -123,9 +123,18 @@ async function whenRead<T>(
     options;
   const cancel = new Cancellation();
   const unsubscribe = cutoff.watch(cancel, options.signal);
-  return estimator.coldStarts
-    .run(resources, cancel, () => start({ ...options, cutoff }, true))
+  const read = Promise.all(resources.map((name) => cache.readUnknown(name)));
+  return abortable(read, cancel)
+    .then(() => start({ ...options, cutoff }, true))
     .finally(unsubscribe);
+}
+
+function abortable(wait: Promise<unknown>, signal: Signal): Promise<void> {
+  return new Promise((resolve, reject) => {
+    signal.throwIfAborted();
+    const unsubscribe = onAbort(signal, () => reject(signal.reason));
+    void wait.finally(unsubscribe).then(() => resolve(), reject);
+  });
 }
 
 function resourcesOf(routes: Route[]): string[] {

@@ -52,7 +52,7 @@ async function acquireOne(context: Context, { route, switched }: PlainRequest, o
   let granted: Granted | undefined;
   if (cache.known(resource)) void cache.refresh(resource);
   else {
-    // The acquire may create the resource from a template.
+    // A read can fail under an overload that the acquire outlasts, so it comes second.
     granted = await acquire(context, [route], options);
     if (!granted.lease.grant.releaseLocal) await cache.refresh(resource);
   }

@@ -1,5 +1,5 @@
 import { type Cluster, resourceCall } from "./cluster.js";
-import { AuthError, messageOf, NotFound } from "./errors.js";
+import { AuthError, messageOf } from "./errors.js";
 import { Recent } from "./recent.js";
 import { now } from "./time.js";
 import type { ResourceView } from "./types.js";
@@ -17,6 +17,8 @@ interface Entry<View> {
   freshUntil: number;
   /** The error of the last read that failed. */
   error?: unknown;
+  /** Until then, no request waits for the first read, because that has failed. */
+  skippedUntil?: number;
   reading?: Promise<void> | undefined;
 }
 
@@ -26,7 +28,7 @@ export class ResourceCache<View = ResourceView> {
 
   constructor(
     private readonly cluster: Cluster,
-    private readonly suffix: "" | "/stats" = "",
+    private readonly suffix: "?or_template=true" | "/stats" = "?or_template=true",
   ) {}
 
   known(name: string): View | undefined {
@@ -54,14 +56,16 @@ export class ResourceCache<View = ResourceView> {
     await entry.reading;
   }
 
-  /** Reads a definition unless it is known. Returns true if the resource does not exist. */
-  async readUnknown(name: string): Promise<boolean> {
-    if (!this.known(name)) await this.refresh(name);
-    const error = this.#entries.get(name)?.error;
-    if (this.known(name) || error instanceof AuthError) return false;
+  /** Reads a definition unless it is known, or that has failed in the last minute. Never rejects. */
+  async readUnknown(name: string): Promise<void> {
+    const before = this.#entries.get(name);
+    if (before?.view || now() < (before?.skippedUntil ?? 0)) return;
+    await this.refresh(name);
+    const entry = this.#entries.get(name);
+    if (!entry || entry.view) return;
+    entry.skippedUntil = now() + FRESH_MS;
     // The read after the grant is still due.
-    this.expire(name);
-    return error instanceof NotFound;
+    if (!(entry.error instanceof AuthError)) entry.freshUntil = 0;
   }
 
   async #read(name: string, entry: Entry<View>): Promise<void> {

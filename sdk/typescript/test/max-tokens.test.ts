@@ -28,8 +28,7 @@ test("concurrent first requests reserve their maximum", async (t) => {
   const [admin, { rq }] = [connect(t, url).rq, connect(t, url)];
   await admin.resources.put("plain", { limits: { day } });
   await admin.templates.put("new", { match: "new/*", limits: { day } });
-  // The request that creates an instance has only its estimate.
-  for (const [name, charged] of Object.entries({ plain: 9 * 2010, "new/m": 210 + 9 * 2010 })) {
+  for (const name of ["plain", "new/m"]) {
     const arrived = until(async () => {
       const stats = await admin.resources.stats(name).catch(() => undefined);
       return stats && stats.held + stats.queue_depth === 15 ? stats : undefined;
@@ -37,7 +36,7 @@ test("concurrent first requests reserve their maximum", async (t) => {
     await Promise.all(
       Array.from({ length: 15 }, () => ask(rq, name, { fetch: () => arrived.then(compatible) })),
     );
-    assert.equal((await arrived).limits.day?.used, charged);
+    assert.equal((await arrived).limits.day?.used, 9 * 2010);
     assert.deepEqual(await usedWhenIdle(rq, name), { day: 15 * 50 });
   }
 });

@@ -82,7 +82,7 @@ fn obstacle(owner: &Defined, budget: &Defined) -> Option<String> {
 /// Returns true if the client's key may read a name. Lists omit other names, so a budget that is
 /// absent from them may still exist.
 async fn may_read(client: &Client, name: &str) -> Result<bool, ClientError> {
-    match client.resource_as::<Value>(name).await {
+    match client.definition_as::<Value>(name).await {
         Ok(_) => Ok(true),
         Err(ClientError::Problem(problem)) if problem.status < 500 => Ok(false),
         Err(why) => Err(why),

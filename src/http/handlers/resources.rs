@@ -169,12 +169,22 @@ async fn change_pause(
     }))
 }
 
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct GetParams {
+    /// For a name that has a template but no resource, returns the instance that an acquire would
+    /// create, instead of 404.
+    #[serde(default)]
+    or_template: bool,
+}
+
 /// Get a resource
 ///
 /// The read is linearizable.
 #[utoipa::path(
     get, path = "/v1/resources/{name}", operation_id = "getResource", tag = "resources",
-    params(("name" = String, Path)),
+    params(("name" = String, Path), GetParams),
     responses(
         (status = 200, description = "The resource", body = WireResourceView),
         (status = 404, description = "The resource does not exist"),
@@ -183,9 +193,10 @@ async fn change_pause(
 pub async fn get(
     State(service): State<Service>,
     ResourcePath(name): ResourcePath,
+    QueryParams(params): QueryParams<GetParams>,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let routed = service.get(&name, &request.into_context()).await?;
+    let routed = service.get(&name, params.or_template, &request.into_context()).await?;
     Ok(respond_in(routed, |view, group| resource_response(&view, group, Vec::new())))
 }
 

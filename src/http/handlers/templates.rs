@@ -111,7 +111,7 @@ pub async fn get(
     ResourcePath(name): ResourcePath,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let routed = service.get(&name.of_template(), &request.into_context()).await?;
+    let routed = service.get(&name.of_template(), false, &request.into_context()).await?;
     Ok(respond_in(routed, |view, group| template_response(&view, group, Vec::new())))
 }
 

@@ -7,7 +7,6 @@ from typing import Any, Optional, Union
 
 from .. import _limited
 from .._core import earmarks, responses
-from .._core.cold_start import Turn
 from .._core.flows import resources
 from .._core.state import Core
 from .._core.wire import Load, Members, total
@@ -28,17 +27,15 @@ async def acquire(client: AsyncClient, attempt: Attempt) -> Optional[Lease]:
     """Acquires the lease of an attempt. Returns None if the request is sent without one, or already has it."""
     if layers.is_leased(client._core.settings.urls, attempt.resource):
         return None
-    began, turn = client._core.clock(), Turn()
+    began = client._core.clock()
     try:
-        if attempt.may_skip_lease and await _has_only_provider_quotas(client, attempt, turn):
+        if attempt.may_skip_lease and await _has_only_provider_quotas(client, attempt):
             return None
         lease = await _acquire_in_unit(client, attempt)
     except ConfigurationError as error:
         if not attempt.switch_after(error):
             raise
         lease = None
-    finally:
-        turn.ended = True
     if lease is None:
         return await acquire(client, attempt)
     attempt.has_waited = client._core.clock() - began >= signing.STALE_AFTER
@@ -51,7 +48,7 @@ async def _acquire_in_unit(client: AsyncClient, attempt: Attempt) -> Optional[Le
         return (await acquire_any(client, [attempt], attempt.options))[1]
     lease = None
     if client._core.known.get(attempt.resource) is None:
-        # The resource may not exist until an acquire creates it from its template.
+        # A read can fail under an overload that the acquire outlasts, so it comes second.
         _, lease = await acquire_any(client, [attempt], attempt.options)
     must_end = True
     try:
@@ -65,20 +62,20 @@ async def _acquire_in_unit(client: AsyncClient, attempt: Attempt) -> Optional[Le
     return lease or (await acquire_any(client, [attempt], attempt.options))[1]
 
 
-async def _has_only_provider_quotas(client: AsyncClient, attempt: Attempt, turn: Turn) -> bool:
-    await _read_first(client, [attempt], turn)
+async def _has_only_provider_quotas(client: AsyncClient, attempt: Attempt) -> bool:
+    await _read_first(client, [attempt])
     is_known = client._core.known.get(attempt.resource) is not None
     return is_known and has_only_provider_quotas(await client._resource(attempt.resource))
 
 
-async def _read_first(client: AsyncClient, candidates: Sequence[Attempt], turn: Turn) -> bool:
+async def _read_first(client: AsyncClient, candidates: Sequence[Attempt]) -> bool:
     """Waits until the candidates' resources are known, or cannot be read. Returns False if they were known."""
     core, names = client._core, [attempt.resource for attempt in candidates]
     # A pool across regions does not wait for the reads of the regions that it only overflows into.
     if all(map(core.known.get, core.placements.first_members(names))):
         return False
-    runner, cold_start = await client._runners.current(), candidates[0].estimates(core).cold_start
-    await runner.run(cold_start.wait(turn, lambda: resources.read_unknown(core, names), core.clock))
+    runner = await client._runners.current()
+    await runner.run(resources.read_unknown(core, names))
     return True
 
 
@@ -89,15 +86,9 @@ async def acquire_any(
     by_resource = {attempt.resource: attempt for attempt in candidates}
     target = Members(by_resource, whole_pool) if candidates[0].pooled else candidates[0].resource
     _check_not_held(client, by_resource)
-    turn = Turn()
-    try:
-        estimate, reserved = await _load_with_maximum(client, candidates, turn)
-        granted = (
-            None if reserved is None else await _acquire_if_possible(client, target, candidates, reserved, options)
-        )
-        lease, load = granted or await _acquire_estimate(client, target, candidates, estimate, options)
-    finally:
-        turn.ended = True
+    estimate, reserved = await _load_with_maximum(client, candidates)
+    granted = None if reserved is None else await _acquire_if_possible(client, target, candidates, reserved, options)
+    lease, load = granted or await _acquire_estimate(client, target, candidates, estimate, options)
     attempt = by_resource[lease.resource]
     attempt.start(client._core, load, lease)
     return attempt, lease
@@ -114,9 +105,7 @@ def _check_not_held(client: AsyncClient, resources: Container[str]) -> None:
             )
 
 
-async def _load_with_maximum(
-    client: AsyncClient, candidates: Sequence[Attempt], turn: Turn
-) -> tuple[Load, Optional[Load]]:
+async def _load_with_maximum(client: AsyncClient, candidates: Sequence[Attempt]) -> tuple[Load, Optional[Load]]:
     """Returns the candidates' load, and one that reserves more of the maximum output if a resource needs that."""
     core, maximum = client._core, candidates[0].maximum
     estimate = Attempt.largest_load(core, candidates)
@@ -124,7 +113,7 @@ async def _load_with_maximum(
         return estimate, None
     for attempt in candidates:
         attempt.may_reserve = True
-    if await _read_first(client, candidates, turn):
+    if await _read_first(client, candidates):
         # The estimate depends on the resources too.
         estimate = Attempt.largest_load(core, candidates)
         assert isinstance(estimate, dict)

@@ -13,6 +13,8 @@ FRESH_FOR = 60.0
 """Seconds before a resource is read again, also after the server denied access to it."""
 RETRY_AFTER = 5.0
 """Seconds before a read that failed for another reason is retried."""
+FIRST_READ_MAX = 3.0
+"""The longest wait for another request's read, in seconds."""
 
 View = Mapping[str, Any]
 
@@ -23,10 +25,12 @@ class LimitsCache:
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._entries: LruMap[tuple[float, Optional[View]]] = LruMap(RESOURCES_MAX)
+        self._first_reads: LruMap[tuple[float, float]] = LruMap(RESOURCES_MAX)
+        """For each unknown resource, until when requests wait for its read, and when one may read it again."""
         self._lock = threading.Lock()
 
     def after_fork(self) -> None:
-        self._lock = threading.Lock()
+        self._first_reads, self._lock = LruMap(RESOURCES_MAX), threading.Lock()
 
     def __contains__(self, resource: str) -> bool:
         """Returns True if the resource was read before, successfully or not."""
@@ -67,3 +71,23 @@ class LimitsCache:
                 return False
             self._entries.store(resource, (self._clock() + RETRY_AFTER, view))
             return True
+
+    def claim_first_read(self, resource: str) -> bool:
+        """Returns True to one caller if the resource was not read before. After a failure, that takes a minute."""
+        with self._lock:
+            now = self._clock()
+            if resource in self._entries or now < self._first_reads.get(resource, (now, now))[1]:
+                return False
+            self._first_reads.store(resource, (now + FIRST_READ_MAX, now + FRESH_FOR))
+            return True
+
+    def end_first_read(self, resource: str, has_failed: bool) -> None:
+        with self._lock:
+            if has_failed:
+                self._first_reads.store(resource, (self._clock(), self._clock() + FRESH_FOR))
+            else:
+                self._first_reads.pop(resource, None)
+
+    def is_in_first_read(self, resource: str) -> bool:
+        with self._lock:
+            return self._clock() < self._first_reads.get(resource, (float("-inf"), 0.0))[0]

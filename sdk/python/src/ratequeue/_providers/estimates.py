@@ -12,7 +12,6 @@ from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from typing import Optional
 
-from .._core.cold_start import ColdStart
 from .._core.limits import FRESH_FOR, View
 from .._core.resource import is_adaptive, window_ms
 from . import caps, evidence
@@ -49,7 +48,6 @@ class Estimates:
         """The series of each lane, which keep one tenant's long conversations out of another's bill."""
         self.rejects_stream_options = False
         """True once the provider has served a stream only without the request for its usage."""
-        self.cold_start = ColdStart()
         self._identified = False
         self._counts_maximum: Optional[bool] = None
         """None until the provider's headers have shown it."""

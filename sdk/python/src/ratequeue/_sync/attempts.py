@@ -8,7 +8,6 @@ from typing import Any, Optional, Union
 
 from .. import _limited
 from .._core import earmarks, responses
-from .._core.cold_start import Turn
 from .._core.flows import resources
 from .._core.state import Core
 from .._core.wire import Load, Members, total
@@ -29,17 +28,15 @@ def acquire(client: Client, attempt: Attempt) -> Optional[Lease]:
     """Acquires the lease of an attempt. Returns None if the request is sent without one, or already has it."""
     if layers.is_leased(client._core.settings.urls, attempt.resource):
         return None
-    began, turn = client._core.clock(), Turn()
+    began = client._core.clock()
     try:
-        if attempt.may_skip_lease and _has_only_provider_quotas(client, attempt, turn):
+        if attempt.may_skip_lease and _has_only_provider_quotas(client, attempt):
             return None
         lease = _acquire_in_unit(client, attempt)
     except ConfigurationError as error:
         if not attempt.switch_after(error):
             raise
         lease = None
-    finally:
-        turn.ended = True
     if lease is None:
         return acquire(client, attempt)
     attempt.has_waited = client._core.clock() - began >= signing.STALE_AFTER
@@ -52,7 +49,7 @@ def _acquire_in_unit(client: Client, attempt: Attempt) -> Optional[Lease]:
         return (acquire_any(client, [attempt], attempt.options))[1]
     lease = None
     if client._core.known.get(attempt.resource) is None:
-        # The resource may not exist until an acquire creates it from its template.
+        # A read can fail under an overload that the acquire outlasts, so it comes second.
         _, lease = acquire_any(client, [attempt], attempt.options)
     must_end = True
     try:
@@ -66,20 +63,20 @@ def _acquire_in_unit(client: Client, attempt: Attempt) -> Optional[Lease]:
     return lease or (acquire_any(client, [attempt], attempt.options))[1]
 
 
-def _has_only_provider_quotas(client: Client, attempt: Attempt, turn: Turn) -> bool:
-    _read_first(client, [attempt], turn)
+def _has_only_provider_quotas(client: Client, attempt: Attempt) -> bool:
+    _read_first(client, [attempt])
     is_known = client._core.known.get(attempt.resource) is not None
     return is_known and has_only_provider_quotas(client._resource(attempt.resource))
 
 
-def _read_first(client: Client, candidates: Sequence[Attempt], turn: Turn) -> bool:
+def _read_first(client: Client, candidates: Sequence[Attempt]) -> bool:
     """Waits until the candidates' resources are known, or cannot be read. Returns False if they were known."""
     core, names = client._core, [attempt.resource for attempt in candidates]
     # A pool across regions does not wait for the reads of the regions that it only overflows into.
     if all(map(core.known.get, core.placements.first_members(names))):
         return False
-    runner, cold_start = client._runners.current(), candidates[0].estimates(core).cold_start
-    runner.run(cold_start.wait(turn, lambda: resources.read_unknown(core, names), core.clock))
+    runner = client._runners.current()
+    runner.run(resources.read_unknown(core, names))
     return True
 
 
@@ -90,13 +87,9 @@ def acquire_any(
     by_resource = {attempt.resource: attempt for attempt in candidates}
     target = Members(by_resource, whole_pool) if candidates[0].pooled else candidates[0].resource
     _check_not_held(client, by_resource)
-    turn = Turn()
-    try:
-        estimate, reserved = _load_with_maximum(client, candidates, turn)
-        granted = None if reserved is None else _acquire_if_possible(client, target, candidates, reserved, options)
-        lease, load = granted or _acquire_estimate(client, target, candidates, estimate, options)
-    finally:
-        turn.ended = True
+    estimate, reserved = _load_with_maximum(client, candidates)
+    granted = None if reserved is None else _acquire_if_possible(client, target, candidates, reserved, options)
+    lease, load = granted or _acquire_estimate(client, target, candidates, estimate, options)
     attempt = by_resource[lease.resource]
     attempt.start(client._core, load, lease)
     return attempt, lease
@@ -113,7 +106,7 @@ def _check_not_held(client: Client, resources: Container[str]) -> None:
             )
 
 
-def _load_with_maximum(client: Client, candidates: Sequence[Attempt], turn: Turn) -> tuple[Load, Optional[Load]]:
+def _load_with_maximum(client: Client, candidates: Sequence[Attempt]) -> tuple[Load, Optional[Load]]:
     """Returns the candidates' load, and one that reserves more of the maximum output if a resource needs that."""
     core, maximum = client._core, candidates[0].maximum
     estimate = Attempt.largest_load(core, candidates)
@@ -121,7 +114,7 @@ def _load_with_maximum(client: Client, candidates: Sequence[Attempt], turn: Turn
         return estimate, None
     for attempt in candidates:
         attempt.may_reserve = True
-    if _read_first(client, candidates, turn):
+    if _read_first(client, candidates):
         # The estimate depends on the resources too.
         estimate = Attempt.largest_load(core, candidates)
         assert isinstance(estimate, dict)

@@ -8,10 +8,13 @@ from typing import Any, Optional
 
 from ...errors import AuthError, NotFound, RateQueueError
 from .. import admin, responses
-from ..effects import Background, Flow
+from ..effects import Background, Flow, Sleep
 from ..limits import FRESH_FOR, RETRY_AFTER, View
 from ..log import log, warn_once
 from ..state import Core
+
+POLL = 0.005
+"""Seconds between two looks at another read. Requests poll, because they may be on different threads and event loops."""
 
 
 def definition(core: Core, resource: str, fresh: bool = False) -> Flow[Optional[View]]:
@@ -20,7 +23,6 @@ def definition(core: Core, resource: str, fresh: bool = False) -> Flow[Optional[
         return {"name": resource, "limits": {}}
     if fresh:
         if isinstance((yield from read_limits(core, resource)), NotFound):
-            # The next acquire may create it from a template.
             core.known.forget(resource)
     elif core.clock() < core.all_down_until():
         pass  # No node could return it.
@@ -36,26 +38,41 @@ def limits(core: Core, resource: str) -> Flow[Optional[Mapping[str, Any]]]:
     return None if view is None else view["limits"]
 
 
-def read_unknown(core: Core, resources: Sequence[str]) -> Flow[bool]:
-    """Reads the resources that were not read before. Returns True if one of them does not exist."""
+def read_unknown(core: Core, resources: Sequence[str]) -> Flow[None]:
+    """Waits until resources are known, or cannot be read. They are read at once, and concurrent requests share the reads."""
     if core.clock() < core.all_down_until():
-        return False
-    is_missing = False
-    for resource in resources:
-        if resource not in core.known and (error := (yield from read_limits(core, resource))):
+        return
+    while True:
+        # A read that was cancelled is claimed again.
+        own = list(filter(core.known.claim_first_read, resources))
+        for resource in own[1:]:
+            yield Background(functools.partial(_read_first, core, resource))
+        if own:
+            yield from _read_first(core, own[0])
+        if not any(map(core.known.is_in_first_read, resources)):
+            return
+        yield Sleep(POLL)
+
+
+def _read_first(core: Core, resource: str) -> Flow[None]:
+    error = None
+    try:
+        error = yield from read_limits(core, resource)
+        if error and core.known.get(resource) is None and not isinstance(error, AuthError):
             # The read after the grant is still due.
-            if core.known.get(resource) is None and not isinstance(error, AuthError):
-                core.known.forget(resource)
-            if not isinstance(error, NotFound):
-                return False
-            is_missing = True
-    return is_missing
+            core.known.forget(resource)
+    finally:
+        core.known.end_first_read(resource, has_failed=error is not None)
+
+
+def _read(core: Core, resource: str) -> Flow[View]:
+    return responses.view((yield from core.send(admin.RESOURCES.get(resource, "?or_template=true"), 1.0)))
 
 
 def read_quietly(core: Core, resource: str) -> Flow[None]:
     """Refreshes a resource that only an optimization needs, so that a failure is not worth a warning."""
     try:
-        core.known.store(responses.view((yield from core.send(admin.RESOURCES.get(resource), 1.0))))
+        core.known.store((yield from _read(core, resource)))
     except RateQueueError as error:
         log.debug("cannot read the limits of %s: %s", resource, error)
 
@@ -63,7 +80,7 @@ def read_quietly(core: Core, resource: str) -> Flow[None]:
 def read_limits(core: Core, resource: str) -> Flow[Optional[RateQueueError]]:
     """Reads a resource into the cache. A failure is logged and returned."""
     try:
-        view = responses.view((yield from core.send(admin.RESOURCES.get(resource), 1.0)))
+        view = yield from _read(core, resource)
     except AuthError as error:
         core.known.expire_in(resource, FRESH_FOR)
         message = "cannot read the limits of %s, which local() and rate-limit headers need: %s"
