@@ -37,7 +37,7 @@ class Break(NamedTuple):
 CACHE_READ = "New or changed prices with `input` and `output` need `cache_read`"
 CREATE = "fail for an instance that does not exist"
 DISCARD = "Add `--discard-usage` or `discard_usage=true` where you mean that"
-FALLBACK = "Give all work a lane, or write `{lane=default}` in your files"
+FALLBACK = "or write `{lane=default}` in your files"
 BREAKS = [
     Break(
         CACHE_READ,
