@@ -366,6 +366,7 @@ bench: release-build ## Compare with Redis and a null server, time the clients, 
 	scripts/bench/compare.py --binary target/release/ratequeue
 	scripts/bench/callers.py --binary target/release/ratequeue
 	scripts/bench/sdk_calls.py --binary target/release/ratequeue $(if $(SEED),--seed $(SEED))
+	scripts/bench/tenants.py --binary target/release/ratequeue
 
 bench-providers: release-build ## Run provider workloads with and without RateQueue: ROWS='nginx*' (about eleven minutes)
 	scripts/setup.sh providers

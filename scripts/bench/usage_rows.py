@@ -64,9 +64,9 @@ def send(method: str, url: str, body: object = None) -> Any:
     sys.exit(f"{method} {url} failed: {problem}")
 
 
-def metric(urls: list[str], name: str) -> dict[str, int]:
-    """Returns the highest value of a metric on any node, by group."""
-    time.sleep(1)  # A node caches its metrics for a second.
+def metric(urls: list[str], name: str, wait_s: float = 1) -> dict[str, int]:
+    """Returns the highest value of a metric on any node, by group. A node caches its metrics for a second."""
+    time.sleep(wait_s)
     values: dict[str, int] = {}
     for url in urls:
         with OPENER.open(f"{url}/metrics", timeout=60) as response:
