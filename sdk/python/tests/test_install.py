@@ -388,14 +388,15 @@ def test_a_copy_of_a_wrapped_sdk_with_another_http_client_stays_limited(name, se
         "import ratequeue.httpx_transport, httpx; httpx.post(url, json=body)",
     ],
 )
-def test_http_libraries_are_not_imported_but_hooked_when_they_are(post, setup):
+def test_only_install_imports_the_http_libraries_and_no_finder_hides_them(post, setup):
     s = setup()
     code = f"""
-import sys, ratequeue
+import importlib.machinery, sys, ratequeue
 nodes, url, body = {s.client._core.settings.urls}, {s.url + PATH!r}, {CHAT}
 ratequeue.Client(nodes).stats({s.name!r})
-ratequeue.install({{{s.url!r}: {s.name!r}}}, base_url=nodes)
 assert not {{"asyncio", "httpx", "httpx2", "urllib3"}} & sys.modules.keys()
+ratequeue.install({{{s.url!r}: {s.name!r}}}, base_url=nodes)
+sys.meta_path.insert(0, importlib.machinery.PathFinder)
 {post}
 """
     subprocess.run([sys.executable, "-c", code], check=True)
@@ -408,17 +409,17 @@ import importlib.machinery, sys, threading, time, ratequeue
 found = threading.Event()
 
 def create_module(loader, spec):
-    if spec.name == "httpx":
+    if spec.name == "aiohttp":
         found.set()
         time.sleep(0.5)
 
 importlib.machinery.SourceFileLoader.create_module = create_module
-thread = threading.Thread(target=__import__, args=["httpx"])
+thread = threading.Thread(target=__import__, args=["aiohttp"])
 thread.start()
 found.wait()
 ratequeue.install({{{nowhere(0)!r}: "r"}})
 thread.join()
-assert sys.modules["httpx"].Client._transport_for_url.__wrapped__
+assert sys.modules["aiohttp"].ClientSession._request.__wrapped__
 """
     subprocess.run([sys.executable, "-c", code], check=True)
 

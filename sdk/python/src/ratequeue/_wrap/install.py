@@ -7,7 +7,8 @@
     requests, botocore, google-genai, azure-core   the methods that would retry RateQueue's errors, or report them as their own
 
 The hooks are on the classes, so they also apply to clients that already exist. RateQueue's own requests use none of these.
-A package is hooked only once the application imports it.
+The large packages are hooked only once the application imports them. A thread can use a package before its import has ended,
+and another finder can hide that import, so the HTTP libraries of the providers' SDKs are imported at once.
 """
 
 from __future__ import annotations
@@ -36,8 +37,8 @@ if TYPE_CHECKING:
     from .._sync.client import Client
 
 _GENAI, _AZURE = "google.genai._api_client", "azure.core.pipeline.transport._aiohttp"
-_LIBRARIES = ("httpx", "httpx2", "urllib3", "aiohttp", "requests.adapters")
-_HOOKED = (*_LIBRARIES, "botocore.endpoint", "aiobotocore.endpoint", "anthropic", _GENAI, _AZURE)
+_EAGER = ("httpx", "httpx2", "urllib3")
+_LAZY = ("aiohttp", "requests.adapters", "botocore.endpoint", "aiobotocore.endpoint", "anthropic", _GENAI, _AZURE)
 _lock = threading.RLock()
 _patches: dict[object, Patch] = {}
 
@@ -106,14 +107,14 @@ def install(
             policy.installed = True
 
     # All are checked before any is applied, so that a failure changes nothing.
-    modules = [name for name in _HOOKED if name in sys.modules]
+    modules = [*_EAGER, *(name for name in _LAZY if name in sys.modules)]
     checked = [patch for name in filter(_imports, modules) for patch in _hooks(name)]
     with _lock:
         _apply(checked)
         routes.table = {**routes.table, **entries}
         _watch.start()
     # Another thread may have imported one meanwhile.
-    for name in _HOOKED:
+    for name in _LAZY:
         wait_for_import(name)
         if name not in modules and name in sys.modules and _imports(name):
             _on_import(name)
@@ -133,7 +134,7 @@ def _on_import(module: str) -> None:
             _apply(checked)
 
 
-_watch = ImportWatch(_HOOKED, _on_import)
+_watch = ImportWatch(_LAZY, _on_import)
 
 
 def _hooks(module: str) -> Iterator[Patch]:
