@@ -24,6 +24,14 @@ const READ: Duration = Duration::from_secs(1);
 /// Time for which a resource that could not be read delays no request.
 const UNREADABLE: Duration = Duration::from_secs(60);
 
+/// The result of reading a resource.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Read {
+    Found,
+    Missing,
+    Failed,
+}
+
 /// The part of a resource's queue in which a request waits.
 #[derive(Debug, Clone)]
 pub struct Place {
@@ -77,7 +85,7 @@ pub struct Resource {
     /// Wakes the queued requests when an outage begins.
     pub outage: Notify,
     definition: Mutex<Arc<Definition>>,
-    /// Held while requests wait for the first read. Has the time at which that last failed.
+    /// Held while requests wait for the first read. After a failure, has the time of the next.
     first_read: tokio::sync::Mutex<Option<Instant>>,
     fresh_until: Mutex<Option<Instant>>,
     /// Held during a read, so that concurrent requests share it. Has the start of the last read,
@@ -146,7 +154,7 @@ impl Resource {
     pub async fn refresh(&self, client: &Client) {
         let mut last = self.reading.lock().await;
         if !self.is_fresh() {
-            *last = Some((Instant::now(), self.read(client).await));
+            *last = Some((Instant::now(), self.read(client).await == Read::Found));
         }
     }
 
@@ -156,27 +164,30 @@ impl Resource {
         let mut last = self.reading.lock().await;
         match *last {
             Some((began, is_read)) if began > asked => is_read,
-            Some(_) | None => last.insert((Instant::now(), self.read(client).await)).1,
+            Some(_) | None => {
+                last.insert((Instant::now(), self.read(client).await == Read::Found)).1
+            }
         }
     }
 
     /// Waits for the definition if it has never been read, because a request's load depends on it.
     /// Concurrent requests share the read.
     pub async fn warm_up(&self, client: &Client) {
-        let mut failed_at = self.first_read.lock().await;
-        let is_known = !self.definition().limits.is_empty();
-        if is_known || failed_at.is_some_and(|at| at.elapsed() < UNREADABLE) {
+        let mut next = self.first_read.lock().await;
+        if !self.definition().limits.is_empty() || next.is_some_and(|at| Instant::now() < at) {
             return;
         }
-        if !self.read(client).await {
-            // The read after the grant is still due.
-            self.expire();
-            *failed_at = Some(Instant::now());
-        }
+        let pause = match self.read(client).await {
+            Read::Found => return,
+            Read::Missing => READ,
+            Read::Failed => UNREADABLE,
+        };
+        // The read after the grant is still due.
+        self.expire();
+        *next = Some(Instant::now() + pause);
     }
 
-    /// Returns true if the definition was found.
-    async fn read(&self, client: &Client) -> bool {
+    async fn read(&self, client: &Client) -> Read {
         let is_read = match tokio::time::timeout(READ, client.definition_as(&self.name)).await {
             Ok(Ok(Some(definition))) => {
                 *self.definition.lock() = Arc::new(definition);
@@ -189,12 +200,12 @@ impl Resource {
             // The resource may exist by the next grant, which should then read it.
             Ok(Ok(None)) => {
                 self.expire();
-                return false;
+                return Read::Missing;
             }
             Err(_) => false,
         };
         *self.fresh_until.lock() = Some(Instant::now() + if is_read { FRESH } else { READ });
-        is_read
+        if is_read { Read::Found } else { Read::Failed }
     }
 
     /// Logs each kind of problem once per resource.

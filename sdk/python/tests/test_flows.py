@@ -394,9 +394,10 @@ def test_unknown_resources_are_read_at_once_and_only_once() -> None:
     assert [path for _, path in played.sent] == [f"/v1/resources/{name}?or_template=true" for name in "bca"]
 
 
-def test_a_failed_first_read_delays_no_request_for_a_minute() -> None:
-    played = Played(lambda send: replace(answer(send, {"code": "resource-not-found"}), status=404))
-    for seconds, reads in [(0, 1), (59, 1), (2, 2)]:
+@pytest.mark.parametrize(("status", "code", "pause"), [(404, "resource-not-found", 1), (400, "bad-request", 60)])
+def test_a_failed_first_read_is_repeated_after_a_pause(status: int, code: str, pause: int) -> None:
+    played = Played(lambda send: replace(answer(send, {"code": code}), status=status))
+    for seconds, reads in [(0, 1), (pause - 0.1, 1), (0.2, 2)]:
         played.now += seconds
         played.run(resources.read_unknown(played.core, ["r"]))
         assert len(played.sent) == reads

@@ -1,5 +1,5 @@
 import { type Cluster, resourceCall } from "./cluster.js";
-import { AuthError, messageOf } from "./errors.js";
+import { AuthError, messageOf, NotFound } from "./errors.js";
 import { Recent } from "./recent.js";
 import { now } from "./time.js";
 import type { ResourceView } from "./types.js";
@@ -56,14 +56,14 @@ export class ResourceCache<View = ResourceView> {
     await entry.reading;
   }
 
-  /** Reads a definition unless it is known, or that has failed in the last minute. Never rejects. */
+  /** Reads a definition unless it is known, or that has just failed. Never rejects. */
   async readUnknown(name: string): Promise<void> {
     const before = this.#entries.get(name);
     if (before?.view || now() < (before?.skippedUntil ?? 0)) return;
     await this.refresh(name);
     const entry = this.#entries.get(name);
     if (!entry || entry.view) return;
-    entry.skippedUntil = now() + FRESH_MS;
+    entry.skippedUntil = now() + (entry.error instanceof NotFound ? RETRY_MS : FRESH_MS);
     // The read after the grant is still due.
     if (!(entry.error instanceof AuthError)) entry.freshUntil = 0;
   }

@@ -73,7 +73,7 @@ class LimitsCache:
             return True
 
     def claim_first_read(self, resource: str) -> bool:
-        """Returns True to one caller if the resource was not read before. After a failure, that takes a minute."""
+        """Returns True to one caller if the resource was not read before. After a failure, it waits for its pause."""
         with self._lock:
             now = self._clock()
             if resource in self._entries or now < self._first_reads.get(resource, (now, now))[1]:
@@ -81,12 +81,9 @@ class LimitsCache:
             self._first_reads.store(resource, (now + FIRST_READ_MAX, now + FRESH_FOR))
             return True
 
-    def end_first_read(self, resource: str, has_failed: bool) -> None:
+    def end_first_read(self, resource: str, pause: float) -> None:
         with self._lock:
-            if has_failed:
-                self._first_reads.store(resource, (self._clock(), self._clock() + FRESH_FOR))
-            else:
-                self._first_reads.pop(resource, None)
+            self._first_reads.store(resource, (self._clock(), self._clock() + pause))
 
     def is_in_first_read(self, resource: str) -> bool:
         with self._lock:

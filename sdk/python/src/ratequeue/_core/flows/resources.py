@@ -15,6 +15,8 @@ from ..state import Core
 
 POLL = 0.005
 """Seconds between two looks at another read. Requests poll, because they may be on different threads and event loops."""
+MISSING_FOR = 1.0
+"""Seconds for which the requests to a resource that does not exist read it only once."""
 
 
 def definition(core: Core, resource: str, fresh: bool = False) -> Flow[Optional[View]]:
@@ -42,9 +44,11 @@ def read_unknown(core: Core, resources: Sequence[str]) -> Flow[None]:
     """Waits until resources are known, or cannot be read. They are read at once, and concurrent requests share the reads."""
     if core.clock() < core.all_down_until():
         return
+    unclaimed = list(resources)
     while True:
-        # A read that was cancelled is claimed again.
-        own = list(filter(core.known.claim_first_read, resources))
+        # Another request's read may have been cancelled.
+        own = list(filter(core.known.claim_first_read, unclaimed))
+        unclaimed = [resource for resource in unclaimed if resource not in own]
         for resource in own[1:]:
             yield Background(functools.partial(_read_first, core, resource))
         if own:
@@ -55,14 +59,15 @@ def read_unknown(core: Core, resources: Sequence[str]) -> Flow[None]:
 
 
 def _read_first(core: Core, resource: str) -> Flow[None]:
-    error = None
+    pause = 0.0
     try:
-        error = yield from read_limits(core, resource)
-        if error and core.known.get(resource) is None and not isinstance(error, AuthError):
-            # The read after the grant is still due.
-            core.known.forget(resource)
+        if error := (yield from read_limits(core, resource)):
+            pause = MISSING_FOR if isinstance(error, NotFound) else FRESH_FOR
+            if core.known.get(resource) is None and not isinstance(error, AuthError):
+                # The read after the grant is still due.
+                core.known.forget(resource)
     finally:
-        core.known.end_first_read(resource, has_failed=error is not None)
+        core.known.end_first_read(resource, pause)
 
 
 def _read(core: Core, resource: str) -> Flow[View]:
