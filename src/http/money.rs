@@ -102,7 +102,7 @@ pub async fn check_patch(
     };
     let inherited = prices.keys().filter(|key| is_cache_price(key) && !is_given(key));
     match inherited.map(String::as_str).collect::<Vec<_>>().join(" and ") {
-        keys if keys.is_empty() => Ok(()),
+        keys if keys.is_empty() => check_cheaper_cache(&prices, &patch),
         keys => Err(Failure::new(
             ErrorCode::InvalidResource,
             format!(
@@ -111,6 +111,20 @@ pub async fn check_patch(
             ),
         )),
     }
+}
+
+/// Rejects a patch that lowers the price of input below one for cached input that it does not name.
+fn check_cheaper_cache(prices: &Map<String, Value>, patch: &Value) -> Result<(), Failure> {
+    let [input, cached] =
+        ["input", "cache_read"].map(|key| prices.get(key).and_then(Value::as_u64));
+    if cached > input && amounts::at(patch, &["prices", "cache_read"]).is_none() {
+        return Err(Failure::new(
+            ErrorCode::InvalidResource,
+            "prices.input would fall below cache_read, which belongs to the former input price. \
+             Set cache_read too.",
+        ));
+    }
+    Ok(())
 }
 
 /// Checks a usage that is to be set. `set` is the command for `update`.

@@ -81,15 +81,12 @@ pub fn short_windows(spec: &ResourceSpec, margin_ms: Option<u64>) -> Vec<String>
     warnings.collect()
 }
 
-/// Warns if cached input costs more than other input, as after a patch that lowers only the latter.
+/// Warns if cached input costs more than other input, as if the two prices were swapped.
 fn expensive_cache(spec: &ResourceSpec) -> Option<String> {
     let cached = spec.prices.get("cache_read")?;
     let input = spec.prices.get("input").or_else(|| spec.prices.get("input_tokens"))?;
     (cached > input).then(|| {
-        format!(
-            "The price of cache_read ({cached} millionths) is above that of input ({input}). A \
-             change keeps the prices that it does not name, so set cache_read too."
-        )
+        format!("The price of cache_read ({cached} millionths) is above that of input ({input}).")
     })
 }
 

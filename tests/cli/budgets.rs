@@ -267,14 +267,13 @@ async fn spend_is_rejected_with_a_preset_or_budgets() {
         assert_stderr(&apply(client, &file(setting)).await, 2, &advice);
     }
     assert_exit(&apply(client, &file("budgets: []")).await, 0);
-    // Without its budgets, `llm` accepts a cap. It is still adaptive like a preset, so it gets a
-    // warning.
+    // Without its budgets, `llm` is still a preset, whose requests such a cap would not count.
     let line = "resource set llm budgets=null prices=null --spend 5/month";
-    assert_stderr(&cli(client, line).await, 0, &["llm looks like a preset"]);
+    assert_stderr(&cli(client, line).await, 2, &advice);
 }
 
 #[tokio::test]
-async fn a_price_of_cached_input_above_that_of_input_gets_a_warning() {
+async fn the_price_of_input_cannot_fall_below_a_forgotten_one_for_cached_input() {
     let node = Node::start().await;
     let client = &node.client;
     // No warning: `cache_read` costs at most as much as `input`, and a resource without a preset
@@ -289,8 +288,10 @@ async fn a_price_of_cached_input_above_that_of_input_gets_a_warning() {
     assert_eq!(assert_stderr(&same, 0, &[]), "");
     for target in ["resource set m/same", "template set models"] {
         let lowered = cli(client, &format!("{target} --price input=0.15")).await;
+        assert_stderr(&lowered, 1, &["would fall below cache_read"]);
+        let both = cli(client, &format!("{target} --price input=0.15,cache_read=1.25")).await;
         assert_stderr(
-            &lowered,
+            &both,
             0,
             &["cache_read (1250000 millionths) is above that of input (150000)"],
         );

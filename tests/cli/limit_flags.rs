@@ -57,7 +57,7 @@ async fn a_change_that_misses_its_limit_gets_advice() {
         ("--max-wait 1m", 0, ""),
         ("--rate 2/1m", 0, "queue.max_wait=65s"),
         ("rate.window=1h rate.cost=load", 0, "queue.max_wait=3900s"),
-        ("--rate 2/1h", 0, "rate.cost=load"),
+        ("--rate 2/1h", 2, "set rate.cost=one first"),
         ("--fail-fast", 2, "queue.fail_fast=true"),
         ("--usage-days 5", 2, "usage_days=N"),
         ("prices.input=3", 1, "write 3000000"),

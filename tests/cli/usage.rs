@@ -166,15 +166,12 @@ async fn a_report_with_a_gap_prints_what_it_has_and_fails() {
 }
 
 #[tokio::test]
-async fn warns_about_a_dot_as_thousands_separator_and_about_deleting_budget_usage() {
+async fn rejects_a_dot_as_thousands_separator_and_the_deletion_of_budget_usage() {
     let node = Node::start().await;
     let client = &node.client;
     let create = async |flags: &str| cli(client, &format!("template create {flags}")).await;
-    assert_stderr(
-        &create("all --match t:* --spend 1.000/month").await,
-        0,
-        &["means 1.00", "write 1000"],
-    );
+    assert_stderr(&create("all --match t:* --spend 1.000/month").await, 2, &["Write 1000 or 1.00"]);
+    assert!(create("all --match t:* --spend 1.00/month").await.stderr.is_empty());
     assert!(
         create("pro --match t:pro:* --spend 0.125/day --spend 1.50/month").await.stderr.is_empty()
     );

@@ -13,7 +13,6 @@ use super::definition::{
 };
 use super::presets::{self, Plain};
 use super::{spend, view, wait};
-use crate::cli::output::warn;
 use crate::exit::{Exit, Failed};
 
 /// Changes to limits.
@@ -113,9 +112,10 @@ impl LimitFlags {
             && let Some(cost) = resource.limits.get("rate").and_then(|it| it.cost.as_deref())
             && cost != "one"
         {
-            warn(&format!(
-                "the limit rate counted {cost}, and --rate makes it count requests. To undo that, set rate.cost={cost}"
-            ));
+            return Err(usage_error(format!(
+                "the limit rate counts {cost}, and --rate would make it count requests. To keep that, \
+                 set rate.quota and rate.window. To count requests, set rate.cost=one first"
+            )));
         }
         wait::extend_patch(update, resource);
         for (name, limit) in self.limits() {

@@ -18,7 +18,6 @@ use super::{fallbacks, own, presets, view};
 use crate::cli::completions::template_names;
 use crate::cli::duration;
 use crate::cli::names::{name_of, resource_name};
-use crate::cli::output::warn;
 use crate::document::amounts;
 use crate::document::relaxed::{self, Mismatch, Rules};
 use crate::exit::{Exit, Failed};
@@ -293,12 +292,12 @@ impl Settings {
         update.add_budgets.retain(|it| !resource.budgets.contains(it));
         update.add_shadow_budgets.retain(|it| !resource.shadow_budgets.contains(it));
         prefer_limits(update, resource);
-        if !self.spend.is_empty() && has_budgets(update, resource) {
-            return Err(Failed::new(Exit::Usage, spend::NEEDS_BUDGET));
-        }
         // A resource does not record its preset, but presets are adaptive.
-        if !self.spend.is_empty() && view::is_adaptive(resource) {
-            warn(&format!("{} looks like a preset: {}", resource.name, spend::NEEDS_BUDGET));
+        let is_new = self.spend.iter().any(|(name, _)| !resource.limits.contains_key(name));
+        if (!self.spend.is_empty() && has_budgets(update, resource))
+            || (is_new && view::is_adaptive(resource))
+        {
+            return Err(Failed::new(Exit::Usage, spend::NEEDS_BUDGET));
         }
         complete(update, resource)?;
         let caps = self.spend.iter().map(|(name, _)| name.as_str());

@@ -13,7 +13,6 @@ use ratequeue_limiter::{SPEND, base_of};
 use serde_json::{Value, json};
 
 use super::doubts::Doubt;
-use crate::cli::output::warn;
 use crate::document::amounts::{self, NAME_PREFIX, PRICE_PLAUSIBLE_MIN};
 use crate::document::relaxed::{Mismatch, Rules};
 
@@ -67,12 +66,9 @@ pub fn parse_spend(text: &str) -> Result<(String, Limit), String> {
     limit.algorithm = Some(Algorithm::FixedWindow);
     limit.period = Some(serde_json::from_value(period.as_str().into()).map_err(|_| expected)?);
     limit.cost = Some(SPEND.to_owned());
-    if let Some(meant) = money::without_grouping(amount) {
+    if let Some(meant) = money::without_grouping(amount).filter(|_| amount.trim().ends_with('0')) {
         let shown = money::show(quota);
-        warn(&format!(
-            "spend: {} means {shown}. If the dot groups digits, write {meant}",
-            amount.trim()
-        ));
+        return Err(format!("a dot groups digits in many locales. Write {meant} or {shown}"));
     }
     Ok((format!("{NAME_PREFIX}{period}"), limit))
 }
