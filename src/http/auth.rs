@@ -69,6 +69,7 @@ pub const ROUTES: &[(&str, &str, Needs)] = &[
     ("POST", "/v1/release:batch", Needs::ReleaseBatch),
     ("GET", "/v1/resources", Needs::Filtered(Action::Read)),
     ("GET", "/v1/resources/{name}", Needs::ReadOrAcquire),
+    ("GET", "/v1/resources/{name}/definition", Needs::ReadOrAcquire),
     ("PUT", "/v1/resources/{name}", Needs::Named(Action::Resources)),
     ("PATCH", "/v1/resources/{name}", Needs::Named(Action::Resources)),
     ("DELETE", "/v1/resources/{name}", Needs::Named(Action::Resources)),

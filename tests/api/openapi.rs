@@ -68,6 +68,7 @@ async fn the_openapi_document_has_every_route_and_error_code() {
         ("/v1/resources", &["get"][..]),
         ("/v1/resources/{name}", &["get", "put", "patch", "delete"]),
         ("/v1/resources/{name}/acquire", &["post"]),
+        ("/v1/resources/{name}/definition", &["get"]),
         ("/v1/resources/{name}/leases", &["get"]),
         ("/v1/resources/{name}/stats", &["get"]),
         ("/v1/resources/{name}/usage", &["get", "post"]),

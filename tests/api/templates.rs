@@ -301,8 +301,7 @@ async fn a_read_can_return_the_instance_that_an_acquire_would_create() {
     let node = node_with_users(concurrency(1)).await;
     let client = &node.client;
     client.put("/v1/templates/paid", template("user:paid:*", concurrency(2))).await.is(201);
-    let read =
-        async |name: &str| client.get(&format!("/v1/resources/{name}?or_template=true")).await;
+    let read = async |name: &str| client.get(&format!("/v1/resources/{name}/definition")).await;
 
     for name in ["user:1", "user:paid:1"] {
         let mut before = read(name).await.is(200).body.clone();

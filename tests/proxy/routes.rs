@@ -104,10 +104,8 @@ async fn an_unknown_route_under_a_token_limit_needs_a_provider() {
         let error = assert_rejected(request, 400, "bad-request", false).await;
         assert!(error.to_string().contains("--provider"), "{error}");
     }
-    assert_eq!(
-        [used(&setup, "m").await, used(&setup, "new").await],
-        [json!([0, 0]), json!([0, 0])]
-    );
+    assert_eq!(used(&setup, "m").await, json!([0, 0]));
+    client.get("/v1/resources/llm%2Fnew").await.is(404);
 
     let (node, upstream) = (setup.node.url(), &setup.upstream.url);
     for (resource, flags) in [("llm/{model}", &["--provider", "http"][..]), ("llm/m", &[])] {

@@ -125,15 +125,15 @@ impl Client {
         &self,
         name: &str,
     ) -> Result<Option<T>, ClientError> {
-        self.read_resource(name, "?or_template=true").await
+        self.read_resource(name, "/definition").await
     }
 
     async fn read_resource<T: DeserializeOwned>(
         &self,
         name: &str,
-        query: &str,
+        suffix: &str,
     ) -> Result<Option<T>, ClientError> {
-        match self.get(&resource_path(name, query)).await {
+        match self.get(&resource_path(name, suffix)).await {
             Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => Ok(None),
             result => result.map(Some),
         }

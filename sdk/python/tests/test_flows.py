@@ -391,7 +391,7 @@ def test_unknown_resources_are_read_at_once_and_only_once() -> None:
         played.run(each.make())
     played.run(second)
     played.run(resources.read_unknown(played.core, ["a", "b", "c"]))
-    assert [path for _, path in played.sent] == [f"/v1/resources/{name}?or_template=true" for name in "bca"]
+    assert [path for _, path in played.sent] == [f"/v1/resources/{name}/definition" for name in "bca"]
 
 
 @pytest.mark.parametrize(("status", "code", "pause"), [(404, "resource-not-found", 1), (400, "bad-request", 60)])

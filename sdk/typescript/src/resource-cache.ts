@@ -28,7 +28,7 @@ export class ResourceCache<View = ResourceView> {
 
   constructor(
     private readonly cluster: Cluster,
-    private readonly suffix: "?or_template=true" | "/stats" = "?or_template=true",
+    private readonly suffix: "/definition" | "/stats" = "/definition",
   ) {}
 
   known(name: string): View | undefined {

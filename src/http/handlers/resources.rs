@@ -169,22 +169,12 @@ async fn change_pause(
     }))
 }
 
-#[derive(Debug, Deserialize, utoipa::IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-pub struct GetParams {
-    /// For a name that has a template but no resource, returns the instance that an acquire would
-    /// create, instead of 404.
-    #[serde(default)]
-    or_template: bool,
-}
-
 /// Get a resource
 ///
 /// The read is linearizable.
 #[utoipa::path(
     get, path = "/v1/resources/{name}", operation_id = "getResource", tag = "resources",
-    params(("name" = String, Path), GetParams),
+    params(("name" = String, Path)),
     responses(
         (status = 200, description = "The resource", body = WireResourceView),
         (status = 404, description = "The resource does not exist"),
@@ -193,10 +183,29 @@ pub struct GetParams {
 pub async fn get(
     State(service): State<Service>,
     ResourcePath(name): ResourcePath,
-    QueryParams(params): QueryParams<GetParams>,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let routed = service.get(&name, params.or_template, &request.into_context()).await?;
+    let routed = service.get(&name, false, &request.into_context()).await?;
+    Ok(respond_in(routed, |view, group| resource_response(&view, group, Vec::new())))
+}
+
+/// Get the definition that applies to a name
+///
+/// Returns the resource, or else the instance that an acquire would create from a template.
+#[utoipa::path(
+    get, path = "/v1/resources/{name}/definition", operation_id = "getDefinition", tag = "resources",
+    params(("name" = String, Path)),
+    responses(
+        (status = 200, description = "The resource or the instance", body = WireResourceView),
+        (status = 404, description = "The name has neither a resource nor a template"),
+    )
+)]
+pub async fn definition(
+    State(service): State<Service>,
+    ResourcePath(name): ResourcePath,
+    request: BufferedRequest,
+) -> Result<Response, Failure> {
+    let routed = service.get(&name, true, &request.into_context()).await?;
     Ok(respond_in(routed, |view, group| resource_response(&view, group, Vec::new())))
 }
 

@@ -50,6 +50,7 @@ pub fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(template_stats::get))
         .routes(routes!(acquire::acquire))
         .routes(routes!(acquire::acquire_any))
+        .routes(routes!(resources::definition))
         .routes(routes!(leases::list))
         .routes(routes!(stats::stats))
         .routes(routes!(stats::series))

@@ -34,10 +34,14 @@ async fn settings_round_trip_and_are_reset_by_null() {
         );
 
         // A patch replaces the list of budgets, but merges the prices.
-        let patch = json!({"budgets": ["c"], "prices": {"output": null, "input": 0, "one": 7_000}});
+        let patch =
+            json!({"budgets": ["c"], "prices": {"output": null, "input": 1_250_000, "one": 0}});
         let patched = client.patch(path, patch).await.body;
         assert_eq!(patched["budgets"], json!(["c"]));
-        assert_eq!(patched["prices"], json!({"input": 0, "one": 7_000, "cache_read": 1_250_000}));
+        assert_eq!(
+            patched["prices"],
+            json!({"input": 1_250_000, "one": 0, "cache_read": 1_250_000})
+        );
 
         let nulls = settings.as_object().unwrap().keys().map(|key| (key.clone(), Value::Null));
         let reset = client.patch(path, nulls.collect()).await;

@@ -71,7 +71,7 @@ def _read_first(core: Core, resource: str) -> Flow[None]:
 
 
 def _read(core: Core, resource: str) -> Flow[View]:
-    return responses.view((yield from core.send(admin.RESOURCES.get(resource, "?or_template=true"), 1.0)))
+    return responses.view((yield from core.send(admin.RESOURCES.get(resource, "/definition"), 1.0)))
 
 
 def read_quietly(core: Core, resource: str) -> Flow[None]:
