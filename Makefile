@@ -361,7 +361,7 @@ fix: ## Format the code and regenerate the OpenAPI document and the command, Pyt
 golden: ## Rewrite the expected output of the golden scripts
 	UPDATE_GOLDENFILES=1 $(CARGO) test -p ratequeue-limiter --test rules golden::
 
-bench: release-build ## Compare with Redis and a null server, time the clients, and check the targets (about fifteen minutes)
+bench: release-build ## Compare with Redis and a null server, time the clients, and check the targets (about half an hour)
 	scripts/setup.sh bench
 	scripts/bench/compare.py --binary target/release/ratequeue
 	scripts/bench/callers.py --binary target/release/ratequeue
