@@ -107,5 +107,5 @@ async fn slow_a_check_that_cannot_finish_is_reported() {
             assert!(report.contains("could not check") && report.contains("503"), "{report}");
         }
     };
-    tokio::join!(check("/v1/resources/cap ", &owner), check("instances=false", &budget));
+    tokio::join!(check("/cap/definition ", &owner), check("instances=false", &budget));
 }
