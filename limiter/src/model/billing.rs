@@ -71,7 +71,7 @@ impl BillDetails {
     pub(crate) const NONE: &Self =
         &Self { estimated_part: None, spend: None, estimated_spend: None, paid: None };
 
-    /// The value for [`crate::Release::details`].
+    /// The value for `Release::details`.
     #[must_use]
     pub fn boxed(self) -> Option<Box<Self>> {
         (self != *Self::NONE).then(|| Box::new(self))

@@ -11,7 +11,7 @@ use crate::model::hash::hash_of;
 use crate::model::name::PriceKey;
 use crate::model::spec::{InvalidResource, ResourceSpec};
 
-/// For each part of a spec: a hash of its path, and then one of its value, of [`HASH_BITS`] each.
+/// For each part of a spec: a hash of its path, and then one of its value, of `HASH_BITS` each.
 pub type Fingerprint = Vec<u64>;
 
 /// The result of a read, as a put returns it.
