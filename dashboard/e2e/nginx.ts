@@ -5,7 +5,8 @@ import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { BINARY, freePorts, Node, until } from "./node.ts";
+import { BINARY, Node, until } from "./node.ts";
+import { freePorts } from "./ports.ts";
 
 const EXAMPLE = resolve(import.meta.dirname, "../../deploy/examples/nginx.conf");
 const NGINX = process.env.NGINX ?? "/usr/sbin/nginx";

@@ -3,10 +3,10 @@
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
-import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import type { Network } from "./network.ts";
+import { freePorts } from "./ports.ts";
 import { type Site, serveDist } from "./site.ts";
 
 export const BINARY = resolve(process.env.RATEQUEUE_BINARY ?? "../target/debug/ratequeue");
@@ -90,14 +90,6 @@ export async function until<T>(look: () => Promise<T | null | undefined | false>
     await soon();
   }
   throw new Error(`it did not come about: ${look} ${last ?? ""}`);
-}
-
-export async function freePorts(n: number): Promise<number[]> {
-  const servers = Array.from({ length: n }, () => createServer().listen(0, "127.0.0.1"));
-  await Promise.all(servers.map((server) => new Promise((done) => server.once("listening", done))));
-  const ports = servers.map((server) => (server.address() as { port: number }).port);
-  await Promise.all(servers.map((server) => new Promise((done) => server.close(done))));
-  return ports;
 }
 
 export interface Cluster {

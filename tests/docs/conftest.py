@@ -1,11 +1,11 @@
 import os
-import socket
 import sys
 from pathlib import Path
 
 import provider
 import pytest
 import readme
+from launcher import free_ports
 from manual import local_blocks
 from ratequeue.testing import Node, find_binary
 
@@ -25,8 +25,7 @@ def node(tmp_path_factory):
 
 @pytest.fixture
 def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
+    return free_ports(1)[0]
 
 
 @pytest.fixture

@@ -41,9 +41,18 @@ def end_on_signals() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
+def _reserve_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()):
+        server.accept()[0].close()
+        return int(server.getsockname()[1])
+
+
 def free_ports(count: int) -> list[int]:
-    with ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+    """Returns ports that the kernel assigns to no other socket for a minute.
+
+    The last connection of each is in TIME_WAIT, so only a server that names the port and sets SO_REUSEADDR can bind it.
+    """
+    return [_reserve_port() for _ in range(count)]
 
 
 def run(binary: Path, *args: str | Path) -> subprocess.CompletedProcess[str]:
