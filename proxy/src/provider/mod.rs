@@ -172,6 +172,11 @@ impl Provider {
         DATA.formats.get(self.format.as_ref()?)
     }
 
+    /// Returns true if a POST to this path makes a model work, although it has no prompt.
+    fn starts_work(&self, path: &str) -> bool {
+        self.format().is_some_and(|format| format.starts.iter().any(|end| path.ends_with(end)))
+    }
+
     /// Formats one of RateQueue's own errors as the provider would.
     pub fn error_body(&self, status: u16, code: &str, message: &str) -> Value {
         fn fill(value: &mut Value, fields: &[(&str, Value)]) {

@@ -142,7 +142,10 @@ impl Request {
         let member = |key: &str| json.as_ref().and_then(|json| json.get(key));
         let is_unbounded = endpoint == Endpoint::Generate
             && prompt.is_some_and(|prompt| prompt.is_background && prompt.maximum.is_none());
-        let work = Work::at(&path, model.unwrap_or_default()).filter(|_| is_post);
+        let is_stream = member(STREAM_KEY) == Some(&Value::Bool(true));
+        // Only a stream lasts until the work has ended, and reports its usage.
+        let started = (provider.starts_work(&path) && !is_stream).then(Work::started);
+        let work = Work::at(&path, model.unwrap_or_default()).or(started).filter(|_| is_post);
         let speech = work.and_then(|_| member(&DATA.billing.characters)?.as_str());
         Self {
             provider,
@@ -154,7 +157,7 @@ impl Request {
                 .iter()
                 .any(|end| path.ends_with(end)),
             body_bytes: Some(body.len() as u64),
-            is_stream: member(STREAM_KEY) == Some(&Value::Bool(true)),
+            is_stream,
             work: work.or(is_unbounded.then_some(Work::UNBOUNDED)),
             characters: speech.map_or(0, |text| text.chars().count() as u64),
             prompt,

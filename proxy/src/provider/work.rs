@@ -1,5 +1,6 @@
 //! Paid work that is not counted in tokens.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -41,6 +42,17 @@ impl Work {
     /// A background response without a maximum, which no price covers.
     pub const UNBOUNDED: &Self =
         &Self { paths: Vec::new(), model: None, priced_by: Vec::new(), unit: None };
+
+    /// Work that continues after its response, such as the run of an assistant.
+    pub fn started() -> &'static Self {
+        static STARTED: LazyLock<Work> = LazyLock::new(|| Work {
+            paths: Vec::new(),
+            model: None,
+            priced_by: vec!["one".to_owned()],
+            unit: None,
+        });
+        &STARTED
+    }
 
     /// Returns the work of a POST.
     pub fn at(path: &str, model: &str) -> Option<&'static Self> {

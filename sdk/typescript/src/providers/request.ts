@@ -69,14 +69,16 @@ export class Endpoint {
 
   /** Returns true if the request makes a model work, or is paid for otherwise. */
   generates(body: Body): boolean {
-    return (
-      this.kind !== undefined || this.isPostTo(this.format?.starts ?? []) || this.work(body) !== undefined
-    );
+    return this.kind !== undefined || this.#startsWork || this.work(body) !== undefined;
+  }
+
+  get #startsWork(): boolean {
+    return this.isPostTo(this.format?.starts ?? []);
   }
 
   /** True if `work` depends on the body. */
   get hasWorkInBody(): boolean {
-    return this.#workRules.some(({ model, unit }) => model ?? unit);
+    return this.#startsWork || this.#workRules.some(({ model, unit }) => model ?? unit);
   }
 
   /** Returns the paid work that the load of a request does not show. */
@@ -84,6 +86,8 @@ export class Endpoint {
     const listed = this.#workRules.length > 0 && workOf(this.#workRules, this.model(body), body);
     if (listed) return listed;
     const { json } = body;
+    // Only a stream lasts until the work has ended, and reports its usage.
+    if (this.#startsWork) return isObject(json) && json.stream === true ? undefined : { pricedBy: ["one"] };
     const isBackground = this.kind === "generate" && isObject(json) && json[BILLING.background_key] === true;
     return isBackground && !this.#maximum(json) ? { pricedBy: [] } : undefined;
   }
