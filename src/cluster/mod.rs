@@ -104,7 +104,8 @@ pub enum Refused {
     #[error(
         "region {region} has nodes already ({nodes:?}), but no leader: bring them back and \
          retry. If they are lost permanently, {recovery}. To give up the region's resources and \
-         usage instead, run `ratequeue cluster remove-node --id N` with --shrink for each of them"
+         usage instead, run `ratequeue cluster remove-node --id N` with --shrink and --discard-usage \
+         for each of them"
     )]
     NoLeader {
         /// The region.

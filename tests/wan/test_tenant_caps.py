@@ -59,7 +59,7 @@ def test_a_cap_holds_across_regions_and_through_the_loss_of_one(tmp_path):
         assert len(grants("us", "acme", 15)) == 10
         assert len(grants("us", "globex", 1)) == 1
 
-        cluster.cli("cluster remove-node --id 1 --shrink", site="us")
+        cluster.cli("cluster remove-node --id 1 --shrink --discard-usage", site="us")
         assert not grants("us", "acme", 1)
         warning, rows = cluster.cli("usage --lane acme --by lane --json --allow-partial", site="us").split("\n", 1)
         assert "region eu was removed" in warning

@@ -42,8 +42,7 @@ pub struct AddNode {
 /// Remove a node
 ///
 /// A region's usage leaves the cluster with its last node. The command first saves it to a new JSON
-/// file in the working directory. If it cannot, it fails and removes nothing, unless the region is
-/// unreachable.
+/// file in the working directory. If it cannot, it fails and removes nothing.
 #[derive(Debug, Args)]
 pub struct RemoveNode {
     /// Node ID
@@ -52,8 +51,7 @@ pub struct RemoveNode {
     /// Allow reducing fault tolerance, or removing a lost region together with its resources
     #[arg(long)]
     shrink: bool,
-    /// Save the usage to this new file, or with - to standard output. Fails also if the region is
-    /// unreachable
+    /// Save the usage to this new file, or with - to standard output
     #[arg(long, value_name = "FILE")]
     save_usage: Option<PathBuf>,
     /// Remove a region's last node without saving its usage

@@ -14,7 +14,7 @@ use super::spool::Spool;
 use super::{NodeReport, Nodes};
 use crate::auth::keyring::unix_ms;
 use crate::cli::duration;
-use crate::cli::output::{note, printable, warn};
+use crate::cli::output::{note, printable};
 use crate::exit::{Exit, Failed};
 
 /// A region that is running gets this long to serve each page.
@@ -26,7 +26,7 @@ const PERIODS: [(&str, &str); 2] = [("daily", "day"), ("monthly", "month")];
 /// The place to which the rows are saved.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Destination {
-    /// A new file in the working directory, if the region is reachable and has rows.
+    /// A new file in the working directory, if the region has rows.
     Automatic,
     File(PathBuf),
     Stdout,
@@ -70,7 +70,7 @@ pub fn region_closed_by(leader: &NodeReport, id: u64) -> Option<&str> {
 /// Saves the rows of a region, and returns their file, if there is one.
 ///
 /// # Errors
-/// If the rows were not saved. A lost region is no error, unless the user has named a destination.
+/// If the rows were not saved.
 pub async fn save(
     nodes: &Nodes,
     leader: &NodeReport,
@@ -81,15 +81,13 @@ pub async fn save(
     let mut source = Source::new(&polled, leader, region);
     let (why, advice) = match save_to(&mut source, to).await {
         Ok(path) => return Ok(path),
-        Err(Unsaved::Read(why)) if *to == Destination::Automatic && source.is_lost().await => {
-            warn(&format!(
-                "the usage of region {region} was not saved: {why}. Removing its last node drops the \
-                 resources and usage of region {region}. Keep any surviving data directory and the \
-                 latest backup, which still have them: see `ratequeue restore --help`"
-            ));
+        // A region that has yet to join has served nothing.
+        Err(Unsaved::Read(_)) if *to == Destination::Automatic && source.is_joining => {
             return Ok(None);
         }
-        Err(Unsaved::Read(why)) => (why, "Retry once the region responds"),
+        Err(Unsaved::Read(why)) => {
+            (why, "Retry once the region responds. If it is lost, see `ratequeue restore --help`")
+        }
         Err(Unsaved::Write(why)) => {
             (why, "Name a new file with --save-usage FILE, or standard output with --save-usage -")
         }

@@ -188,7 +188,7 @@ fn nodes(probes: &[NodeProbe], groups: &BTreeMap<&str, GroupState<'_>>) -> Vec<F
             )
         } else {
             format!(
-                ". If all of region {region} is lost for good, {}. To give up the region's resources and usage instead, run `ratequeue cluster remove-node --id {id} --shrink`",
+                ". If all of region {region} is lost for good, {}. To give up the region's resources and usage instead, run `ratequeue cluster remove-node --id {id} --shrink --discard-usage`",
                 recovery(region, groups, probes)
             )
         };

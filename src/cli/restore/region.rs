@@ -48,7 +48,7 @@ pub async fn check(
         // The file cannot list an old node whose address a new one has taken.
         let target =
             listed.region_of(*id).map_or_else(|_| format!(" --url {url}"), |_| String::new());
-        format!("ratequeue cluster remove-node --id {id} --shrink{target}")
+        format!("ratequeue cluster remove-node --id {id} --shrink --discard-usage{target}")
     };
     Ok(old.iter().map(removal).collect())
 }

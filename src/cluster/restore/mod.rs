@@ -32,8 +32,8 @@ use crate::telemetry::notices::date_of_day;
 pub enum Obstacle {
     #[error(
         "node {node} has a backup of region {region}, which still has the nodes {others:?}. To \
-         restore the region, stop those and run `ratequeue cluster remove-node --id N --shrink` \
-         for each. To add an ordinary node, give it an empty data directory"
+         restore the region, stop those and run `ratequeue cluster remove-node --id N --shrink \
+         --discard-usage` for each. To add an ordinary node, give it an empty data directory"
     )]
     HasNodes { node: NodeId, region: String, others: Vec<NodeId> },
     #[error(

@@ -112,9 +112,11 @@ async fn the_rows_go_to_a_named_file_or_are_discarded_on_request() {
         (cluster.test_dir().path().to_owned(), ["--save-usage", "rows.json"]);
 
     cluster.node_mut(4).kill().await;
-    let unreachable = remove(&cluster, "4", &directory, &to_file).await;
-    assert_failure(&unreachable, 1, &["not removed", "unreachable", "--discard-usage"]);
-    assert_success(&remove(&cluster, "4", &directory, &[]).await);
+    for flags in [&to_file[..], &[]] {
+        let unreachable = remove(&cluster, "4", &directory, flags).await;
+        assert_failure(&unreachable, 1, &["not removed", "unreachable", "--discard-usage"]);
+    }
+    assert_success(&remove(&cluster, "4", &directory, &["--discard-usage"]).await);
 
     assert_success(&remove(&cluster, "3", &directory, &to_file).await);
     let existing = remove(&cluster, "2", &directory, &to_file).await;

@@ -251,8 +251,9 @@ async fn removing_a_lost_region_frees_its_resource_names() {
     assert_failure(&cluster.cli(&["status"]).await, 1, &[]);
     // The node may only be down temporarily, so discarding its region's resources needs `--shrink`.
     let expected = ["is the last node of region ap-south-1", "bring it back", "--shrink"];
-    assert_failure(&cluster.cli(&["remove-node", "--id", "3"]).await, 1, &expected);
-    let output = assert_success(&cluster.cli(&["remove-node", "--id", "3", "--shrink"]).await);
+    let removal = ["remove-node", "--id", "3", "--discard-usage", "--shrink"];
+    assert_failure(&cluster.cli(&removal[..4]).await, 1, &expected);
+    let output = assert_success(&cluster.cli(&removal).await);
     assert!(output.contains("node 3 is not a member of the cluster"), "{output}");
     for node in [1, 2] {
         wait_for_global_members(&cluster, node, &[1, 2], &[]).await;
@@ -356,7 +357,8 @@ async fn slow_fencing_tokens_keep_rising_after_a_second_region_is_lost() {
         let (region, text) = (cluster.region_of(id).to_owned(), format!("{id}"));
         cluster.node_mut(id).kill().await;
         wait_until_unreachable(cluster, 3, &region).await;
-        assert_success(&cluster.cli(&["remove-node", "--shrink", "--id", &text]).await);
+        let removal = ["remove-node", "--shrink", "--discard-usage", "--id", &text];
+        assert_success(&cluster.cli(&removal).await);
     };
     cluster.at(1).create_in("y", "a", concurrency(9)).await;
     cluster.at(2).create_in("x", "b", concurrency(9)).await;

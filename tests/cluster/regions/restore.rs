@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::copies::{TENANTS_YAML, await_spend, cli, request};
 use super::{AP, EU, US, local_regions};
-use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success, stderr, stdout};
+use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success, stdout};
 use crate::harness::{concurrency, eventually, run};
 use crate::machine_lock::MachineLock;
 
@@ -65,10 +65,9 @@ async fn assert_bad_backups_fail(cluster: &Cluster, backup: &str) {
 
 async fn remove_old_nodes(cluster: &Cluster, next_steps: &str) {
     for id in ["1", "2", "3"] {
-        assert!(next_steps.contains(&format!("remove-node --id {id} --shrink")), "{next_steps}");
-        let output = cluster.cli(&["remove-node", "--id", id, "--shrink"]).await;
-        assert_success(&output);
-        assert_eq!(stderr(&output).contains("drops the resources and usage"), id == "3");
+        let removal = ["remove-node", "--id", id, "--shrink", "--discard-usage"];
+        assert!(next_steps.contains(&removal.join(" ")), "{next_steps}");
+        assert_success(&cluster.cli(&removal).await);
     }
     let logs = [BYSTANDER, 5].map(|id| cluster.node(id).log()).concat();
     let mut removed = logs.lines().filter(|line| line.contains("removed with its region"));
@@ -202,7 +201,9 @@ async fn a_restore_stops_rather_than_drop_a_template_and_lists_those_that_return
     cluster.configure_node_in(EU, NEW);
     assert_success(&prepare(&cluster, &backup).await);
     cluster.node_mut(NEW).start().await;
-    assert_success(&cluster.cli(&["remove-node", "--id", "3", "--shrink"]).await);
+    assert_success(
+        &cluster.cli(&["remove-node", "--id", "3", "--shrink", "--discard-usage"]).await,
+    );
     let newcomers = ["resources/tenants:b", "resources/tenants:c"];
     for path in newcomers {
         create(&cluster, path, US, None).await;
