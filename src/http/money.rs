@@ -8,7 +8,9 @@
 use ratequeue_api::ErrorCode;
 use ratequeue_api::usage::UsageUpdate;
 use ratequeue_input::money;
-use ratequeue_limiter::{LEVEL_MAX, NamePattern, ResourceName, SPEND, SetUsage, is_cache_price};
+use ratequeue_limiter::{
+    LEVEL_MAX, NamePattern, ResourceName, ResourceView, SPEND, SetUsage, is_cache_price,
+};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -43,7 +45,7 @@ pub async fn check_put(
 ) -> Result<(), Failure> {
     let body = json!(body);
     let prices = patched_prices(Map::new(), &body);
-    if is_plain(&body) && !lacks_cache_read(&prices) {
+    if is_plain(&body) && cache_read_problem(&prices).is_none() {
         return Ok(());
     }
     let before = match service.current_definition(name, pattern, context).await? {
@@ -85,24 +87,35 @@ pub async fn check_patch(
         return Ok(());
     }
     let prices = patched_prices(patched_prices(Map::new(), &before), &patch);
-    check_prices(&prices, &before)?;
+    check_inherited_cache(name, &view, &patch, &prices, &before)?;
+    check_prices(&prices, &before)
+}
+
+/// Rejects a patch of the input price that keeps a template's prices for cached tokens, which belong to
+/// the template's input price.
+fn check_inherited_cache(
+    name: &ResourceName,
+    view: &ResourceView,
+    patch: &Value,
+    prices: &Map<String, Value>,
+    before: &Value,
+) -> Result<(), Failure> {
     if prices.get("input").is_none_or(|input| Some(input) == before.pointer("/prices/input")) {
         return Ok(());
     }
 
-    // A template's prices for cached tokens belong to its input price.
     let own = if view.name == *name {
-        convert::resource_view(&view, "", LEVEL_MAX).own
+        convert::resource_view(view, "", LEVEL_MAX).own
     } else {
         Vec::new()
     };
     let is_given = |key: &str| {
-        amounts::at(&patch, &["prices", key]).is_some()
+        amounts::at(patch, &["prices", key]).is_some()
             || own.iter().any(|path| path == "prices" || *path == format!("prices.{key}"))
     };
     let inherited = prices.keys().filter(|key| is_cache_price(key) && !is_given(key));
     match inherited.map(String::as_str).collect::<Vec<_>>().join(" and ") {
-        keys if keys.is_empty() => check_cheaper_cache(&prices, &patch),
+        keys if keys.is_empty() => Ok(()),
         keys => Err(Failure::new(
             ErrorCode::InvalidResource,
             format!(
@@ -111,20 +124,6 @@ pub async fn check_patch(
             ),
         )),
     }
-}
-
-/// Rejects a patch that lowers the price of input below one for cached input that it does not name.
-fn check_cheaper_cache(prices: &Map<String, Value>, patch: &Value) -> Result<(), Failure> {
-    let [input, cached] =
-        ["input", "cache_read"].map(|key| prices.get(key).and_then(Value::as_u64));
-    if cached > input && amounts::at(patch, &["prices", "cache_read"]).is_none() {
-        return Err(Failure::new(
-            ErrorCode::InvalidResource,
-            "prices.input would fall below cache_read, which belongs to the former input price. \
-             Set cache_read too.",
-        ));
-    }
-    Ok(())
 }
 
 /// Checks a usage that is to be set. `set` is the command for `update`.
@@ -187,15 +186,25 @@ fn patched_prices(mut prices: Map<String, Value>, request: &Value) -> Map<String
     prices
 }
 
-fn lacks_cache_read(prices: &Map<String, Value>) -> bool {
-    ["input", "output", "cache_read"].map(|key| prices.contains_key(key)) == [true, true, false]
+/// Explains why the price of cached input is missing or implausible.
+fn cache_read_problem(prices: &Map<String, Value>) -> Option<String> {
+    let price = |key: &str| prices.get(key).and_then(Value::as_u64);
+    match (price("input").or(price("input_tokens")), price("cache_read")) {
+        (Some(input), Some(cached)) if cached > input => Some(format!(
+            "prices.cache_read ({}) would be above the price of input ({}), but cached tokens never \
+             cost more. Set both prices.",
+            money::show(cached),
+            money::show(input)
+        )),
+        (_, None) if price("input").and(price("output")).is_some() => Some(NEEDS_CACHE_READ.into()),
+        _ => None,
+    }
 }
 
 fn check_prices(prices: &Map<String, Value>, before: &Value) -> Result<(), Failure> {
-    if lacks_cache_read(prices) && before.get("prices").and_then(Value::as_object) != Some(prices) {
-        return Err(Failure::new(ErrorCode::InvalidResource, NEEDS_CACHE_READ));
-    }
-    Ok(())
+    let is_changed = before.get("prices").and_then(Value::as_object) != Some(prices);
+    let problem = cache_read_problem(prices).filter(|_| is_changed);
+    problem.map_or(Ok(()), |problem| Err(Failure::new(ErrorCode::InvalidResource, problem)))
 }
 
 fn invalid(mismatch: Mismatch) -> Failure {

@@ -60,7 +60,6 @@ pub fn of_definition<'a>(
     if spec.grants != spec.effective_grants() {
         all.push("No grant can be fast, because the resource has budgets or prices.".to_owned());
     }
-    all.extend(expensive_cache(spec));
     all
 }
 
@@ -79,15 +78,6 @@ pub fn short_windows(spec: &ResourceSpec, margin_ms: Option<u64>) -> Vec<String>
         })
     });
     warnings.collect()
-}
-
-/// Warns if cached input costs more than other input, as if the two prices were swapped.
-fn expensive_cache(spec: &ResourceSpec) -> Option<String> {
-    let cached = spec.prices.get("cache_read")?;
-    let input = spec.prices.get("input").or_else(|| spec.prices.get("input_tokens"))?;
-    (cached > input).then(|| {
-        format!("The price of cache_read ({cached} millionths) is above that of input ({input}).")
-    })
 }
 
 /// Explains why a limit keeps a resource with fast grants from making any.
@@ -129,24 +119,6 @@ pub fn unscaled_bursts(spec: &ResourceSpec, patch: &ResourcePatch) -> Vec<String
             format!(
                 "Limit \"{name}\" has a quota of {quota} and keeps its burst of {burst}. Set \
                  \"burst\" too, or use `ratequeue resource set`, which scales a preset's burst."
-            )
-        })
-    });
-    warnings.collect()
-}
-
-/// Warns about each unchanged token bucket that can admit twice its quota, because a change has
-/// turned `feedback.adaptive` off.
-pub fn lost_window_bounds(before: Option<&ResourceSpec>, spec: &ResourceSpec) -> Vec<String> {
-    let before = before.filter(|before| before.feedback.adaptive && !spec.feedback.adaptive);
-    let warnings = spec.limits.iter().filter_map(|(name, limit)| {
-        let (quota, burst) = (limit.rule.quota(), limit.rule.capacity());
-        (before?.limits.get(name)? == limit && limit.relies_on_pace()).then(|| {
-            format!(
-                "The resource is no longer adaptive, so limit \"{name}\" can admit {} in one window: \
-                 its burst on top of its quota. Set \"algorithm\": \"sliding_window\", or a smaller \
-                 \"burst\".",
-                burst.saturating_add(quota)
             )
         })
     });

@@ -92,17 +92,27 @@ async fn turning_the_pace_off_keeps_a_full_burst_within_its_quota() {
     let client = &node.client;
     client.put(PATH, preset_with(&json!({}))).await.is(201);
     // Without the pace, a burst of 6,000 and a refill of 6,000 can admit 12,000 in one minute. A patch
-    // converts such a bucket. A put asks for it, and gets a warning.
-    for (burst, warns) in [(6000, true), (100, false)] {
+    // converts such a bucket. A put that keeps it is rejected, also with another quota.
+    for (burst, is_full) in [(6000, true), (100, false)] {
         let plain = preset_with(&json!({"burst": burst, "preset_burst": null}));
         let adaptive = json!({"limits": plain["limits"], "feedback": {"adaptive": true}});
         client.put(PATH, adaptive.clone()).await.is(200);
         let patched = client.patch(PATH, json!({"feedback": null})).await;
-        client.put(PATH, adaptive).await.is(200);
-        let put = client.put(PATH, plain).await;
-        let algorithm = if warns { "sliding_window" } else { "token_bucket" };
+        let algorithm = if is_full { "sliding_window" } else { "token_bucket" };
         assert_eq!(patched.warns(&[]).body["limits"]["tpm"]["algorithm"], algorithm);
-        put.warns(if warns { &["admit 12000"] } else { &[] });
+
+        let lower = preset_with(&json!({"quota": 5000, "burst": burst, "preset_burst": null}));
+        for body in [plain, lower] {
+            client.put(PATH, adaptive.clone()).await.is(200);
+            let put = client.put(PATH, body).await;
+            if is_full {
+                put.is(422).assert_detail(&["limits.tpm", "twice its quota", "sliding_window"]);
+            } else {
+                put.is(200).warns(&[]);
+            }
+            let is_adaptive = client.get(PATH).await.body["feedback"]["adaptive"] == true;
+            assert_eq!(is_adaptive, is_full);
+        }
     }
 }
 

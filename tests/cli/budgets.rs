@@ -273,7 +273,7 @@ async fn spend_is_rejected_with_a_preset_or_budgets() {
 }
 
 #[tokio::test]
-async fn the_price_of_input_cannot_fall_below_a_forgotten_one_for_cached_input() {
+async fn cached_input_cannot_cost_more_than_other_input() {
     let node = Node::start().await;
     let client = &node.client;
     // No warning: `cache_read` costs at most as much as `input`, and a resource without a preset
@@ -286,16 +286,17 @@ async fn the_price_of_input_cannot_fall_below_a_forgotten_one_for_cached_input()
     }
     let same = cli(client, "resource set m/same --create --price input=1.25,cache_read=1.25").await;
     assert_eq!(assert_stderr(&same, 0, &[]), "");
-    for target in ["resource set m/same", "template set models"] {
-        let lowered = cli(client, &format!("{target} --price input=0.15")).await;
-        assert_stderr(&lowered, 1, &["would fall below cache_read"]);
-        let both = cli(client, &format!("{target} --price input=0.15,cache_read=1.25")).await;
-        assert_stderr(
-            &both,
-            0,
-            &["cache_read (1250000 millionths) is above that of input (150000)"],
-        );
+    for line in [
+        "resource set m/same --price input=0.15",
+        "template set models --price input=0.15",
+        "template set models --price input=0.15,cache_read=1.25",
+        "resource create swapped --rate 1/s --price input=0.15,cache_read=1.25",
+    ] {
+        let expected = ["cache_read (1.25) would be above the price of input (0.15)"];
+        assert_stderr(&cli(client, line).await, 1, &expected);
     }
+    let both = cli(client, "template set models --price input=0.15,cache_read=0.075").await;
+    assert_stderr(&both, 0, &[]);
 }
 
 #[tokio::test]

@@ -182,7 +182,6 @@ fn of_change(
     after: &ResourceView,
 ) -> Vec<String> {
     let mut warnings = warnings::short_windows(&after.spec, group.distance_margin_ms());
-    warnings.extend(warnings::lost_window_bounds(before, &after.spec));
     warnings.extend(budget_warnings::ineligible_cap(after));
     warnings.extend(service.unaware_regions(before, &after.spec));
     warnings

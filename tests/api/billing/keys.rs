@@ -51,7 +51,9 @@ async fn a_key_needs_a_scope_only_for_the_budgets_that_it_changes() {
                 team.request(Method::PATCH, path, &[("Idempotency-Key", path)], Some(patch)).await;
             assert_eq!(patched.is(200).u64("version"), version + 1);
         }
-        // Deleting the whole definition needs no scope for its budgets.
+        // `team` could create the definition again without its budget.
+        team.delete(path).await.problem(403, "forbidden").assert_detail(&[TENANT]);
+        team_and_tenants.patch(path, json!({"budgets": ["tenant:acme"]})).await.is(200);
         team.delete(path).await.is(204);
     }
 }

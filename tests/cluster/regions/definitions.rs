@@ -132,7 +132,7 @@ async fn a_plan_is_joined_changed_and_left_from_another_region() {
     eu.patch(ACME, json!({"plan": "near"}))
         .await
         .problem(422, "invalid-resource")
-        .assert_detail(&["no template of this placement"]);
+        .assert_detail(&["needs the same placement"]);
 
     eu.put(PRO, json!({"placement": US, "limits": weekly(5)})).await.is(201);
     assert_eq!(eu.patch(ACME, json!({"plan": "pro"})).await.is(200).str("plan"), "pro");

@@ -86,10 +86,7 @@ impl State {
         above: Option<&ResourceRecord>,
         discards: &Discards,
     ) -> Result<Review, Refusal> {
-        // Without a template to take over, nothing is granted that could escape a budget.
-        if let Some(above) = above {
-            edit.check_scope(&record.spec, &above.spec)?;
-        }
+        edit.check_scope(&record.spec, above.map_or(&Arc::default(), |it| &it.spec))?;
         let is_forced = edit.change == Change::Delete { force: true };
         if above.is_none() && !is_forced && record.pattern().is_some_and(|it| self.is_in_use(it)) {
             return Err(Refusal::TemplateInUse);
@@ -192,8 +189,14 @@ impl State {
         };
         own.definition = Arc::new(definition);
         let spec = resolve(&own, &inherited).map_err(|bad| self.explain(bad, &own))?;
-        if let Some(record) = found.filter(|_| matches!(edit.change, Change::Patch { .. })) {
-            own.definition.check_pace(&record.spec, &spec).map_err(Refusal::InvalidResource)?;
+        if let Some(ResourceRecord { spec: before, .. }) = found {
+            let is_put = matches!(edit.change, Change::Put { .. });
+            if is_put {
+                before.check_bounds(&spec)
+            } else {
+                own.definition.check_pace(before, &spec)
+            }
+            .map_err(Refusal::InvalidResource)?;
         }
         self.check_joining(edit, &own, found, above, &spec)?;
         Ok((own, spec))

@@ -35,7 +35,8 @@ impl State {
             plan.is_template() && it.pattern().is_none_or(|all| edit.may_reach(all.as_str()))
         };
         let record = self.template_named(plan).filter(is_allowed);
-        let record = record.ok_or_else(|| unsuitable(plan, "is no template of this placement"))?;
+        let missing = "is not a template in the placement of this resource. A plan needs the same placement as its members";
+        let record = record.ok_or_else(|| unsuitable(plan, missing))?;
 
         let lacks = |it: &ResourceSpec| {
             [it.budgets.is_empty(), it.shadow_budgets.is_empty(), it.prices.is_empty()]

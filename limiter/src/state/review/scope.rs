@@ -2,8 +2,8 @@
 //!
 //! Suppose that a key administers `team/*`, and the template for those names has the budget
 //! `tenant:{lane}`. The key may change limits. It may not drop the budget, whether by a patch, by an
-//! override or by a narrower template, because that needs `tenant:*`. Nor may it change the prices,
-//! because a price of 0 would evade the budget too.
+//! override, by a narrower template or by deleting the template, because that needs `tenant:*`. Nor
+//! may it change the prices, because a price of 0 would evade the budget too.
 //!
 //! The check compares a change with the definition that it replaces, so it is part of the command:
 //! another change could come between an earlier check and this entry.
@@ -33,7 +33,7 @@ impl Edit {
     }
 }
 
-/// The checks of the commands below level 10. Their node checks the prices when it reviews the edit.
+/// The checks of the commands below level 10. Their node checks the rest when it reviews the edit.
 impl State {
     /// Checks a new spec of a resource, or of the template with this pattern.
     pub(crate) fn check_definition_scope(
@@ -51,7 +51,7 @@ impl State {
         }
     }
 
-    /// Checks a delete. Without a template to take over, nothing is granted that could escape.
+    /// Checks a delete, but only if a template takes over.
     pub(crate) fn check_delete_scope(
         &self,
         scope: &BudgetScope,
