@@ -20,6 +20,7 @@ use crate::auth::NotAdmitted;
 use crate::cluster::Refused;
 use crate::document::amounts;
 use crate::node::EVENT_STREAMS_MAX;
+use crate::node::overload::Shed;
 use crate::node::peer_calls::Verdict;
 use crate::node::slow_reads::{NotRead, READS_MAX};
 use crate::service::{Cause, Denied, ServiceError};
@@ -149,10 +150,11 @@ impl Failure {
 
     /// Builds the 429 for an acquire whose turn has not come. Its connection closes, because a node can
     /// leave only a new connection unread.
-    pub fn shed() -> Self {
+    pub fn shed(Shed { retry_after }: Shed) -> Self {
         let detail = "This node is overloaded, and the acquire's turn did not come in time. The request \
     had no effect: retry after retry_after_ms.";
-        Self { closes: true, ..Self::busy(detail) }
+        let retry_after_ms = u64::try_from(retry_after.as_millis()).unwrap_or(BUSY_RETRY_MS);
+        Self { closes: true, ..Self::busy(detail).retry_after(retry_after_ms) }
     }
 
     pub fn retry_after(mut self, ms: u64) -> Self {
@@ -546,7 +548,7 @@ fn caused(cause: Cause, resource: Option<&ResourceName>, group: Option<&Group>) 
     Idempotency-Key to learn the outcome."
             ),
         ),
-        Cause::Shed => Failure::shed(),
+        Cause::Shed(shed) => Failure::shed(shed),
         Cause::WrongRegion | Cause::Moving => Failure::new(
             ErrorCode::NoQuorum,
             "The resource is being moved. The request had no effect: retry shortly.",

@@ -9,6 +9,7 @@ use ratequeue_raft::{BackupError, ChangeError, CheckpointSkipped, Group, NodeId,
 use crate::auth::Denied;
 use crate::cluster::Refused;
 use crate::config::InvalidNode;
+use crate::node::overload::Shed;
 use crate::node::slow_reads::NotRead;
 use crate::node::{NoRegion, NotJoined};
 
@@ -48,7 +49,7 @@ pub enum Cause {
     Unavailable(SubmitError),
     /// The turn of an acquire did not come in time. It had no effect.
     #[error("this node is overloaded")]
-    Shed,
+    Shed(Shed),
     #[error("this node has not joined a cluster")]
     NotJoined,
     #[error("this node is stopping")]
@@ -206,7 +207,7 @@ impl ServiceError {
             ) => false,
             Cause::Refused(_) | Cause::Unavailable(SubmitError::Overloaded) => true,
             Cause::Hopeless(_)
-            | Cause::Shed
+            | Cause::Shed(_)
             | Cause::BudgetWithoutCopies(_)
             | Cause::GrantExpired(_)
             | Cause::LivesElsewhere { .. }

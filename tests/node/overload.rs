@@ -96,6 +96,12 @@ async fn slow_a_surge_is_shed_in_its_own_lane_and_reported_until_it_ends() {
     assert!(node.stderr().contains("this node is overloaded heaviest="), "{}", node.stderr());
 }
 
+/// Returns the work of a slow node so far, in requests.
+fn requests_read(node: &Node) -> u64 {
+    let counts = std::fs::read(node.test_dir().path().join("slowdown")).unwrap();
+    u64::from_ne_bytes(counts[8..].try_into().unwrap()) / 10_000_000
+}
+
 #[tokio::test]
 async fn slow_the_acquires_of_clients_that_have_gone_are_not_read() {
     let node = slow_node().await;
@@ -111,9 +117,28 @@ async fn slow_the_acquires_of_clients_that_have_gone_are_not_read() {
     join_all(calls).await;
 
     node.client.granted("r", json!({})).await;
-    let counts = std::fs::read(node.test_dir().path().join("slowdown")).unwrap();
-    let read = u64::from_ne_bytes(counts[8..].try_into().unwrap()) / 10_000_000;
+    let read = requests_read(&node);
     assert!(read < 900, "the node spent the time of {read} requests");
+}
+
+#[tokio::test]
+async fn slow_of_the_other_requests_of_clients_that_have_gone_only_releases_are_read() {
+    let node = slow_node().await;
+    node.client.create("r", rate(1_000_000, 3_600_000)).await;
+    let lease = node.client.granted("r", json!({"ttl_ms": 600_000})).await.id();
+    for action in ["extend"; 600].into_iter().chain(["release"]) {
+        let request =
+            format!("POST /v1/leases/{lease}/{action} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+        let mut stream = TcpStream::connect(node.client.address()).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
+    }
+
+    eventually("the release is applied", async || {
+        (node.client.lease(&lease).await.body["state"] != "held").then_some(())
+    })
+    .await;
+    let read = requests_read(&node);
+    assert!(read < 300, "the node spent the time of {read} requests");
 }
 
 #[tokio::test]
@@ -126,7 +151,8 @@ async fn slow_every_acquire_of_a_surge_is_answered_by_its_deadline_and_a_rejecti
         let (key, sent) = (number.to_string(), Instant::now());
         let response = node.client.acquire_with("r", &key, (DEADLINE, "2000"), json!({})).await;
         if !response.is_success() {
-            assert_eq!(response.problem(429, "too-many-requests").u64("retry_after_ms"), 1_000);
+            let delay_ms = response.problem(429, "too-many-requests").u64("retry_after_ms");
+            assert!((1_000..=10_000).contains(&delay_ms), "retry after {delay_ms} ms");
             assert!(sent.elapsed() >= Duration::from_millis(1_375), "shed too early");
         }
         (response.is_success(), sent.elapsed())

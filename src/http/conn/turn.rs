@@ -3,7 +3,8 @@
 //! Reading the acquires of a surge could take the node's whole capacity, so a new connection waits unread
 //! if it begins with a new acquire. At its deadline it is rejected, still unread.
 //!
-//! Any other request may have to go first, and so may the request behind a TLS handshake.
+//! Any other request may have to go first, and so may the request behind a TLS handshake. Such a
+//! connection is skipped only if its client has gone.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -47,8 +48,10 @@ pub async fn wait(stream: &mut TcpStream, service: &Service) -> Result<Option<Ha
     let count = stream.peek(&mut first).await.map_err(|_| Ended)?;
     let (path, mut headers, body) = match Start::of(first.get(..count).unwrap_or_default()) {
         Start::Acquire { path, headers, body } => (path, headers, body),
-        Start::NotHttp if closed(stream).now_or_never().is_some() => return Err(Ended),
-        Start::OtherRequest | Start::NotHttp => return Ok(None),
+        Start::OtherRequest | Start::NotHttp if closed(stream).now_or_never().is_some() => {
+            return Err(Ended);
+        }
+        Start::Release | Start::OtherRequest | Start::NotHttp => return Ok(None),
     };
 
     let (turns, arrived) = (service.turns(), Instant::now());
@@ -58,19 +61,19 @@ pub async fn wait(stream: &mut TcpStream, service: &Service) -> Result<Option<Ha
     let turn = turns.ask(flow(key, path, body), 1, Stage::Unread, is_known);
     let Some(mut turn) = turn else { return Ok(None) };
     turns.report.delayed.fetch_add(u64::from(turn.must_wait()), Relaxed);
-    let has_turn = tokio::select! {
+    let waited = tokio::select! {
         biased;
         () = closed(stream) => return Err(Ended),
-        has_turn = turn.wait(answer_by.unwrap_or(arrived + WAIT_MAX)) => has_turn,
+        waited = turn.wait(answer_by.unwrap_or(arrived + WAIT_MAX)) => waited,
     };
     drop(turn);
     // During a stall, the right response depends on the resource.
-    if has_turn || answer_by.is_none() || service.has_stall() {
+    let Some(shed) = waited.err().filter(|_| answer_by.is_some() && !service.has_stall()) else {
         return Ok(Some(HasWaited(arrived)));
-    }
+    };
 
     turns.report.shed.fetch_add(1, Relaxed);
-    let response = http1::encode(refusal(service.node_id(), &headers, Failure::shed())).await;
+    let response = http1::encode(refusal(service.node_id(), &headers, Failure::shed(shed))).await;
     if stream.write_all(&response).await.is_ok() {
         let _ = timeout(LINGER, closed(stream)).await;
     }
@@ -87,6 +90,8 @@ enum Start<'a> {
         /// It is empty or incomplete if the rest has not arrived.
         body: &'a [u8],
     },
+    /// It decides a bill, so it is read even if its client has gone.
+    Release,
     OtherRequest,
     /// Usually a TLS handshake.
     NotHttp,
@@ -110,6 +115,8 @@ impl<'a> Start<'a> {
             || (path.ends_with("/acquire:batch") && headers.contains_key(DEADLINE));
         if method == "POST" && is_acquire && !headers.contains_key(CANCEL) {
             Self::Acquire { path, headers, body }
+        } else if path.ends_with("/release") || path.ends_with("/release:batch") {
+            Self::Release
         } else {
             Self::OtherRequest
         }
@@ -222,11 +229,13 @@ mod tests {
             "PRI * HTTP/2.0\r\n",
             "PUT /v1/resources/acquire HTTP/1.1\r\n",
             "POST /v1/resources/acquire/pause HTTP/1.1\r\n",
-            "POST /v1/leases/eu.1/release HTTP/1.1\r\n",
-            "POST /v1/release:batch HTTP/1.1\r\n",
+            "POST /v1/leases/eu.1/extend HTTP/1.1\r\n",
         ] {
             let expected = if other.len() < 4 { Start::NotHttp } else { Start::OtherRequest };
             assert_eq!(Start::of(other.as_bytes()), expected, "{other}");
+        }
+        for path in ["/v1/leases/eu.1/release", "/v1/release:batch"] {
+            assert_eq!(Start::of(request(path, "Host: a").as_bytes()), Start::Release);
         }
     }
 }

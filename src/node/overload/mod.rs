@@ -20,6 +20,7 @@
 //! - Requests without a turn, such as releases, never wait here.
 
 mod clock;
+mod cost;
 mod flow;
 mod queue;
 mod recent;
@@ -36,24 +37,34 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use ratequeue_limiter::RequestId;
 use tokio::sync::oneshot;
+use tokio::time::timeout_at;
 
 use crate::telemetry::overload::OverloadReport;
 use clock::RoundClock;
+use cost::Cost;
+pub use cost::ITEMS_PER_REQUEST;
 pub use flow::Flow;
 pub use queue::Stage;
 use queue::{Arrival, Decisions, Queue};
 use recent::Recent;
 
-/// Further items of a batch that cost as much as one request.
-pub const ITEMS_PER_TOKEN: usize = 8;
-/// The undecided cost of a flow that repeats, where commits are quick: one full batch.
+/// The undecided work of a flow that repeats, where commits are quick: one full batch.
 const WINDOW: u32 = 32;
 /// The window grows by its own size for each such time that a commit needs at least.
 const WINDOW_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A request leaves the queue this long before it must be answered. The node needs a few rounds to notice
-/// a new connection, and again to send a rejection.
+/// Once a flow is being shed, its requests leave the queue this long before they must be answered. The node
+/// needs a few rounds to notice a new connection, and again to send a rejection.
 const REJECTION_TIME: Duration = watch::ROUND_MAX.saturating_mul(5);
+/// The bounds of the delay that a rejection asks for.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(10);
+
+/// A request has missed its turn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Shed {
+    pub retry_after: Duration,
+}
 
 /// The turns of a node.
 #[derive(Debug, Default)]
@@ -71,9 +82,9 @@ pub struct Turns {
     round: RoundClock,
     /// Responses of any kind. Wraps around.
     responses: AtomicU32,
-    /// The cost of the acquires that were read since the last timed round.
+    /// The tokens of the acquires that were read since the last timed round.
     read: AtomicU32,
-    /// The cost of the requests that wait for a turn or for their decision.
+    /// The work of the requests that wait for a turn or for their decision.
     undecided: AtomicU32,
 }
 
@@ -145,14 +156,14 @@ impl Turns {
         if may_wait && is_exempt() {
             return None;
         }
-        let cost = u32::try_from(1 + items.saturating_sub(1) / ITEMS_PER_TOKEN).unwrap_or(WINDOW);
-        self.undecided.fetch_add(cost, Relaxed);
-        self.read.fetch_add(if stage == Stage::Unread { 0 } else { cost }, Relaxed);
+        let cost = Cost::of(items);
+        self.undecided.fetch_add(cost.work, Relaxed);
+        self.read.fetch_add(if stage == Stage::Unread { 0 } else { cost.tokens }, Relaxed);
         let enter =
             |queue: &mut Queue, _| queue.applies_to(&flow).then(|| queue.enter(&flow, cost, stage));
         let entry = may_wait.then(|| self.with_queue(enter)).flatten();
         let (arrival, start) = entry.map_or((None, None), |it| (Some(it.arrival), it.start));
-        Some(Turn { turns: self, flow, cost, arrival, start })
+        Some(Turn { turns: self, flow, work: cost.work, arrival, start })
     }
 
     /// Holds a flow to its window if too many acquires are undecided, whatever their outcomes.
@@ -165,7 +176,7 @@ impl Turns {
 
     /// Returns the window of a flow that repeats, if twice as much is undecided on this node.
     fn window_under_backlog(&self, commit_time: impl FnOnce() -> Duration) -> Option<u32> {
-        let undecided = Some(self.undecided.load(Relaxed)).filter(|cost| *cost >= 2 * WINDOW)?;
+        let undecided = Some(self.undecided.load(Relaxed)).filter(|work| *work >= 2 * WINDOW)?;
         let intervals = commit_time().as_micros() / WINDOW_INTERVAL.as_micros();
         let window = WINDOW.checked_mul(u32::try_from(intervals + 1).ok()?)?;
         (undecided / 2 >= window).then_some(window)
@@ -185,7 +196,7 @@ impl Turns {
 pub struct Turn<'a> {
     turns: &'a Arc<Turns>,
     flow: Flow,
-    cost: u32,
+    work: u32,
     /// Set if the request has entered the queue.
     arrival: Option<Arrival>,
     start: Option<oneshot::Receiver<()>>,
@@ -196,11 +207,23 @@ impl Turn<'_> {
         self.start.is_some()
     }
 
-    /// Waits for the turn. Returns false if it has not come in time for a rejection by `answer_by`.
-    pub async fn wait(&mut self, answer_by: tokio::time::Instant) -> bool {
-        let Some(start) = self.start.take() else { return true };
-        let deadline = answer_by.checked_sub(REJECTION_TIME).unwrap_or(answer_by);
-        tokio::time::timeout_at(deadline, start).await.is_ok()
+    /// Waits for the turn.
+    ///
+    /// # Errors
+    /// It has not come in time for a rejection by `answer_by`. A rejection costs the node too, so the
+    /// retries are spread over the time that the flow's backlog needs.
+    pub async fn wait(&mut self, answer_by: tokio::time::Instant) -> Result<(), Shed> {
+        let Some(mut start) = self.start.take() else { return Ok(()) };
+        let early = answer_by.checked_sub(REJECTION_TIME).unwrap_or(answer_by);
+        // After a mere burst, the oldest request is the next to start.
+        let is_in_order = || !self.turns.queue.lock().sheds(&self.flow);
+        if timeout_at(early, &mut start).await.is_ok()
+            || (is_in_order() && timeout_at(answer_by, start).await.is_ok())
+        {
+            return Ok(());
+        }
+        let backlog = self.turns.queue.lock().backlog(&self.flow).clamp(RETRY_MIN, RETRY_MAX);
+        Err(Shed { retry_after: rand::random_range(RETRY_MIN..=backlog) })
     }
 
     /// Counts decisions on the request's acquires. `commit_time` returns the time that the disk and the
@@ -219,9 +242,9 @@ impl Turn<'_> {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        self.turns.undecided.fetch_sub(self.cost, Relaxed);
+        self.turns.undecided.fetch_sub(self.work, Relaxed);
         if let Some(arrival) = self.arrival {
-            self.turns.with_queue(|queue, _| queue.leave(&self.flow, arrival, self.cost));
+            self.turns.with_queue(|queue, _| queue.leave(&self.flow, arrival, self.work));
         }
     }
 }

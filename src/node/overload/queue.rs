@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
+use super::cost::Cost;
 use super::flow::Flow;
 use super::rotation::Rotation;
 
@@ -33,6 +34,8 @@ pub struct Arrival {
 const REJECTIONS_MIN: u32 = 32;
 /// The time for which a flow's rejections are retained.
 const MEMORY: Duration = Duration::from_secs(1);
+/// The time between two calls of [`Queue::sweep`].
+pub const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// This many doublings make any window larger than the proposer's queue.
 const DOUBLINGS_MAX: u32 = 10;
 /// No further flow is checked for repeats while this many are known.
@@ -44,7 +47,7 @@ struct Line {
     waiters: BTreeMap<Arrival, Waiter>,
     /// The tokens collected for the next request.
     tokens: u32,
-    /// The cost of the requests that have started, and are not decided yet.
+    /// The work of the requests that have started, and are not decided yet.
     undecided: u32,
     /// The flow is in the rotation.
     is_listed: bool,
@@ -57,11 +60,13 @@ struct Line {
     doublings: u32,
     /// A request has started since the last call of [`Queue::widen`].
     has_moved: bool,
+    /// The requests that have started between the last two sweeps, and since then.
+    started: [u32; 2],
 }
 
 #[derive(Debug)]
 struct Waiter {
-    cost: u32,
+    cost: Cost,
     start: oneshot::Sender<()>,
 }
 
@@ -71,7 +76,7 @@ struct Repeats {
     surplus: u32,
     /// The window applies whatever the decisions are.
     is_forced: bool,
-    /// The most undecided cost.
+    /// The most undecided work.
     window: u32,
     until: Instant,
 }
@@ -81,12 +86,12 @@ struct Repeats {
 pub struct Decisions {
     pub accepted: u32,
     pub rejected: u32,
-    /// Set for mostly rejections under a backlog: the undecided cost to which the flow is held.
+    /// Set for mostly rejections under a backlog: the undecided work to which the flow is held.
     pub window: Option<u32>,
 }
 
 impl Line {
-    fn next(&self) -> Option<(Arrival, u32)> {
+    fn next(&self) -> Option<(Arrival, Cost)> {
         let next = if self.is_newest_first {
             self.waiters.last_key_value()
         } else {
@@ -96,18 +101,18 @@ impl Line {
         next.map(|(arrival, waiter)| (*arrival, waiter.cost))
     }
 
-    /// Returns the most undecided cost, if the flow repeats.
+    /// Returns the most undecided work, if the flow repeats.
     fn window(&self) -> Option<u64> {
         let repeats = self.repeats.filter(|it| it.is_forced || it.surplus >= REJECTIONS_MIN);
         repeats.map(|repeats| u64::from(repeats.window) << self.doublings)
     }
 
-    fn has_room(&self, cost: u32) -> bool {
+    fn has_room(&self, cost: Cost) -> bool {
         self.undecided == 0
-            || self.window().is_none_or(|window| u64::from(self.undecided + cost) <= window)
+            || self.window().is_none_or(|window| u64::from(self.undecided + cost.work) <= window)
     }
 
-    fn ready(&self) -> Option<(Arrival, u32)> {
+    fn ready(&self) -> Option<(Arrival, Cost)> {
         self.next().filter(|(_, cost)| self.has_room(*cost))
     }
 
@@ -154,6 +159,20 @@ impl Queue {
         self.lines.get(flow).is_some_and(|line| line.window().is_some())
     }
 
+    /// Returns true if the requests of a flow are missing their turns.
+    pub fn sheds(&self, flow: &Flow) -> bool {
+        self.lines.get(flow).is_some_and(|line| line.is_newest_first)
+    }
+
+    /// Returns the time that the waiting requests of a flow need at its recent rate.
+    pub fn backlog(&self, flow: &Flow) -> Duration {
+        let Some(Line { waiters, started: [earlier, recent], .. }) = self.lines.get(flow) else {
+            return Duration::ZERO;
+        };
+        SWEEP_INTERVAL * u32::try_from(waiters.len()).unwrap_or(u32::MAX)
+            / *earlier.max(recent).max(&1)
+    }
+
     pub fn has_waiters(&self) -> bool {
         self.waiting > 0
     }
@@ -164,16 +183,16 @@ impl Queue {
     }
 
     /// Adds a request, which must [leave](Self::leave) again.
-    pub fn enter(&mut self, flow: &Flow, cost: u32, stage: Stage) -> Entry {
+    pub fn enter(&mut self, flow: &Flow, cost: Cost, stage: Stage) -> Entry {
         self.arrivals += 1;
         let arrival = Arrival { is_read: stage != Stage::Unread, number: self.arrivals };
         let (line, has_token) =
             (self.lines.entry(flow.clone()).or_default(), stage == Stage::Admitted);
         // A lone request need not wait for its flow's place in the rotation.
         let borrows = !has_token && self.credit > 0 && line.is_unused();
-        if cost == 1 && (has_token || borrows) && line.has_room(cost) {
+        if cost.tokens == 1 && (has_token || borrows) && line.has_room(cost) {
             self.credit -= u32::from(borrows);
-            line.undecided += cost;
+            line.undecided += cost.work;
             return Entry { arrival, start: None };
         }
         let (sender, mut start) = oneshot::channel();
@@ -185,13 +204,13 @@ impl Queue {
     }
 
     /// Removes a request that has been decided, or that no longer waits.
-    pub fn leave(&mut self, flow: &Flow, arrival: Arrival, cost: u32) {
+    pub fn leave(&mut self, flow: &Flow, arrival: Arrival, work: u32) {
         let Some(line) = self.lines.get_mut(flow) else { return };
         if line.waiters.remove(&arrival).is_some() {
             self.waiting -= 1;
             line.is_newest_first = !line.waiters.is_empty();
         } else {
-            line.undecided = line.undecided.saturating_sub(cost);
+            line.undecided = line.undecided.saturating_sub(work);
         }
         self.list(flow);
         self.deal();
@@ -236,12 +255,13 @@ impl Queue {
             if let Some((arrival, cost)) = line.ready() {
                 self.tokens = self.tokens.map(|tokens| tokens - 1);
                 line.tokens += 1;
-                if line.tokens >= cost
+                if line.tokens >= cost.tokens
                     && let Some(waiter) = line.waiters.remove(&arrival)
                 {
-                    line.tokens -= cost;
-                    line.undecided += cost;
+                    line.tokens -= cost.tokens;
+                    line.undecided += cost.work;
                     line.has_moved = true;
+                    line.started[1] += 1;
                     line.is_newest_first &= !line.waiters.is_empty();
                     self.waiting -= 1;
                     // A request that was dropped meanwhile is about to leave.
@@ -282,6 +302,7 @@ impl Queue {
         self.lines.retain(|_, line| {
             line.repeats.take_if(|repeats| now >= repeats.until && line.waiters.is_empty());
             line.doublings = line.doublings.saturating_sub(1);
+            line.started = [line.started[1], 0];
             !line.is_unused()
         });
         self.rotation.retain(&|flow| self.lines.contains_key(flow));
@@ -289,7 +310,8 @@ impl Queue {
 
     /// Returns the flow with the most waiting work, and the number of its requests.
     pub fn heaviest(&self) -> Option<(Flow, usize)> {
-        let cost = |line: &Line| line.waiters.values().map(|it| u64::from(it.cost)).sum::<u64>();
+        let cost =
+            |line: &Line| line.waiters.values().map(|it| u64::from(it.cost.work)).sum::<u64>();
         let (flow, line) = self.lines.iter().max_by_key(|(flow, line)| (cost(line), *flow))?;
         (!line.waiters.is_empty()).then(|| (flow.clone(), line.waiters.len()))
     }

@@ -52,7 +52,7 @@ fn keys_share_the_turns_equally_and_so_do_their_resources_and_lanes() {
                     let flow = flow(key.into(), resource.into(), lane.into());
                     let cost = rng.random_range(1..=8);
                     let entries: Vec<_> = (0..=TOKENS / cost)
-                        .map(|_| queue.enter(&flow, cost, Stage::Read))
+                        .map(|_| queue.enter(&flow, Cost { work: 1, tokens: cost }, Stage::Read))
                         .collect();
                     flows.push((TOKENS / (keys * resources * lanes), cost, entries));
                 }
@@ -72,7 +72,8 @@ fn keys_share_the_turns_equally_and_so_do_their_resources_and_lanes() {
 fn the_newest_request_that_has_been_read_goes_first_while_requests_miss_their_turns() {
     let (mut queue, a) = (throttled(), flow(0, 0, 0));
     let stages = [Stage::Unread, Stage::Read, Stage::Read, Stage::Read, Stage::Unread];
-    let [mut first, gone, mut old, mut new, mut unread] = stages.map(|it| queue.enter(&a, 1, it));
+    let [mut first, gone, mut old, mut new, mut unread] =
+        stages.map(|it| queue.enter(&a, Cost::of(1), it));
     deal(&mut queue, 1);
     assert!(has_started(&mut first));
     queue.leave(&a, gone.arrival, 1);
@@ -80,7 +81,7 @@ fn the_newest_request_that_has_been_read_goes_first_while_requests_miss_their_tu
     assert_eq!([&mut old, &mut new, &mut unread].map(has_started), [false, true, false]);
 
     deal(&mut queue, 2);
-    let [mut old, mut new] = [(); 2].map(|()| queue.enter(&a, 1, Stage::Read));
+    let [mut old, mut new] = [(); 2].map(|()| queue.enter(&a, Cost::of(1), Stage::Read));
     deal(&mut queue, 1);
     assert_eq!([&mut old, &mut new, &mut unread].map(has_started), [true, false, true]);
 }
@@ -107,12 +108,75 @@ async fn the_rejections_of_a_retry_loop_together_get_one_step_for_each_step_of_a
     assert!((STEPS / 2..=STEPS + 1).contains(&rejections), "{rejections} rejections");
 }
 
+/// Turns that give out no tokens until a test deals some.
+fn stalled_turns() -> Arc<Turns> {
+    let turns = Arc::<Turns>::default();
+    turns.is_watched.store(true, Relaxed);
+    turns.with_queue(|queue, _| queue.tokens = Some(0));
+    turns
+}
+
+#[tokio::test]
+async fn a_request_is_rejected_early_only_once_its_flow_misses_turns() {
+    let turns = stalled_turns();
+    let ask = || turns.ask(flow(0, 0, 0), 1, Stage::Read, || false).unwrap();
+    let [mut first, mut second] = [ask(), ask()];
+    let answer_by = tokio::time::Instant::now() + REJECTION_TIME;
+    assert!(first.wait(answer_by).await.is_err());
+    assert!(tokio::time::Instant::now() >= answer_by);
+    drop(first);
+
+    let answer_by = tokio::time::Instant::now() + REJECTION_TIME;
+    let early = timeout_at(answer_by - REJECTION_TIME / 2, second.wait(answer_by)).await;
+    assert!(early.unwrap().is_err());
+}
+
+#[tokio::test]
+async fn retries_are_spread_over_the_time_that_the_backlog_of_their_flow_needs() {
+    // The flow has started 20 requests in the last second.
+    for (waiting, seconds) in [(10, 1.0), (80, 4.0), (2_000, 10.0)] {
+        let turns = stalled_turns();
+        let ask = |lane| turns.ask(flow(0, 0, lane), 1, Stage::Read, || false).unwrap();
+        let _others: Vec<_> = (1..20 + waiting).map(|_| ask(0)).collect();
+        turns.with_queue(|queue, now| {
+            deal(queue, 20);
+            queue.sweep(now);
+        });
+
+        let past = tokio::time::Instant::now();
+        let delay = async |lane| {
+            let shed = ask(lane).wait(past).await.unwrap_err();
+            shed.retry_after.as_secs_f64()
+        };
+        let mut delays = Vec::new();
+        for _ in 0..500 {
+            delays.push(delay(0).await);
+        }
+        delays.sort_by(f64::total_cmp);
+        let (first, last) = (delays[0], delays[499]);
+        assert!((1.0..2.0).contains(&first), "{waiting} wait: from {first}");
+        assert!((0.9 * seconds..=seconds).contains(&last), "{waiting} wait: until {last}");
+        assert!(delay(1).await <= 1.0, "another lane has no backlog");
+    }
+}
+
+#[test]
+fn the_releases_of_batches_do_not_pay_for_as_many_new_acquires() {
+    let (mut queue, a, now) = (throttled(), flow(0, 0, 0), Instant::now());
+    let mut entries: Vec<_> =
+        (0..100).map(|_| queue.enter(&a, Cost::of(32), Stage::Read)).collect();
+    Watch::new(now).apply(&mut queue, Round { time: 500 * MS, responses: 800, read: 0 }, now);
+    let granted = 32 * entries.iter_mut().map(has_started).filter(|it| *it).count();
+    assert!((100..400).contains(&granted), "800 releases are followed by {granted} grants");
+}
+
 #[test]
 fn only_lone_requests_start_on_credit() {
     let mut queue = throttled();
-    let mut first = queue.enter(&flow(0, 0, 0), 1, Stage::Read);
+    let mut first = queue.enter(&flow(0, 0, 0), Cost::of(1), Stage::Read);
     queue.credit = 2;
-    let mut later = [0, 1, 1, 2, 3].map(|lane| queue.enter(&flow(0, 0, lane), 1, Stage::Read));
+    let mut later =
+        [0, 1, 1, 2, 3].map(|lane| queue.enter(&flow(0, 0, lane), Cost::of(1), Stage::Read));
     assert!(!has_started(&mut first));
     assert_eq!(later.each_mut().map(has_started), [false, true, false, true, false]);
 }
@@ -121,14 +185,14 @@ fn only_lone_requests_start_on_credit() {
 fn flows_whose_clients_have_gone_take_no_turns_and_no_memory() {
     let mut queue = throttled();
     for lane in 0..1_000 {
-        let entry = queue.enter(&flow(0, 0, lane), 1, Stage::Read);
+        let entry = queue.enter(&flow(0, 0, lane), Cost::of(1), Stage::Read);
         queue.leave(&flow(0, 0, lane), entry.arrival, 1);
     }
-    let mut live = queue.enter(&flow(0, 0, 1_000), 1, Stage::Read);
+    let mut live = queue.enter(&flow(0, 0, 1_000), Cost::of(1), Stage::Read);
     deal(&mut queue, 1);
     assert!(has_started(&mut live));
 
-    let gone = queue.enter(&flow(0, 1, 0), 1, Stage::Read);
+    let gone = queue.enter(&flow(0, 1, 0), Cost::of(1), Stage::Read);
     queue.leave(&flow(0, 1, 0), gone.arrival, 1);
     queue.leave(&flow(0, 0, 1_000), live.arrival, 1);
     queue.sweep(Instant::now());
@@ -157,7 +221,7 @@ async fn only_rejections_under_a_backlog_hold_a_flow_to_one_batch() {
         assert!(!first.must_wait() && !others.iter().any(Turn::must_wait));
         assert_eq!(second.must_wait(), is_held, "{batches} batches, {rejected} rejected");
         drop(first);
-        assert_eq!(second.wait(tokio::time::Instant::now()).now_or_never(), Some(true));
+        assert_eq!(second.wait(tokio::time::Instant::now()).now_or_never(), Some(Ok(())));
     }
 }
 
@@ -165,7 +229,8 @@ async fn only_rejections_under_a_backlog_hold_a_flow_to_one_batch() {
 fn grants_end_the_hold_on_a_flow() {
     let (mut queue, a, now) = (Queue::default(), flow(0, 0, 0), Instant::now());
     queue.count(&a, Decisions { accepted: 0, rejected: 256, window: Some(WINDOW) }, now);
-    let [first, mut second, mut third] = [(); 3].map(|()| queue.enter(&a, WINDOW, Stage::Read));
+    let [first, mut second, mut third] =
+        [(); 3].map(|()| queue.enter(&a, Cost::of(256), Stage::Read));
     assert_eq!(queue.heaviest(), Some((a.clone(), 2)));
     queue.count(&a, Decisions { accepted: 256, rejected: 0, window: None }, now);
     queue.leave(&a, first.arrival, WINDOW);
@@ -178,7 +243,8 @@ fn a_window_widens_only_while_the_node_waits_for_commits() {
         let (mut queue, a, mut now) = (Queue::default(), flow(0, 0, 0), Instant::now());
         let mut watch = Watch::new(now);
         queue.hold(&a, WINDOW, now);
-        let mut entries: Vec<_> = (0..64).map(|_| queue.enter(&a, WINDOW, Stage::Read)).collect();
+        let mut entries: Vec<_> =
+            (0..64).map(|_| queue.enter(&a, Cost::of(256), Stage::Read)).collect();
         for ms in 1..=300 {
             now += MS;
             if ms % commit_ms == 0 {
@@ -201,7 +267,8 @@ fn a_short_stall_barely_slows_a_quick_node() {
 #[test]
 fn a_flood_of_other_requests_leaves_acquires_a_share() {
     let (mut queue, a, now) = (throttled(), flow(0, 0, 0), Instant::now());
-    let mut entries: Vec<_> = (0..1_000).map(|_| queue.enter(&a, 1, Stage::Read)).collect();
+    let mut entries: Vec<_> =
+        (0..1_000).map(|_| queue.enter(&a, Cost::of(1), Stage::Read)).collect();
     Watch::new(now).apply(&mut queue, Round { time: 500 * MS, responses: 800, read: 0 }, now);
     assert_eq!(entries.iter_mut().map(has_started).filter(|it| *it).count(), 101);
 }
@@ -238,7 +305,7 @@ fn the_tokens_keep_the_thread_busy_and_its_rounds_short_and_end_with_the_surge()
             }
             while due >= 1.0 {
                 due -= 1.0;
-                let entry = queue.enter(&a, 1, Stage::Read);
+                let entry = queue.enter(&a, Cost::of(1), Stage::Read);
                 waiting.insert(entry.arrival, (now, entry));
             }
             watch.apply(&mut queue, Round { time, responses, read: 0 }, now);

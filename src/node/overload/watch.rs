@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
 use super::Turns;
-use super::queue::Queue;
+use super::queue::{Queue, SWEEP_INTERVAL};
 
 /// A longer round is a backlog.
 pub const ROUND_MAX: Duration = Duration::from_millis(25);
@@ -32,8 +32,6 @@ const OVERFLOW_TASKS: usize = 128;
 const IDLE_TIME: Duration = Duration::from_millis(2);
 /// The time between two checks of the windows.
 const WIDEN_INTERVAL: Duration = Duration::from_millis(25);
-/// The time between two sweeps of the queue.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the watch unless it is running. It ends as soon as the queue is not in use.
 pub fn start(turns: &Arc<Turns>) {
@@ -72,7 +70,7 @@ async fn run(turns: Arc<Turns>) {
 pub struct Round {
     pub time: Duration,
     pub responses: u32,
-    /// The cost of the acquires that were read since the last timed round.
+    /// The tokens of the acquires that were read since the last timed round.
     pub read: u32,
 }
 

@@ -45,7 +45,7 @@ use super::error::ServiceError;
 use super::router::Attempt;
 use super::{RequestContext, Service};
 use crate::auth::KeySlot;
-use crate::node::overload::ITEMS_PER_TOKEN;
+use crate::node::overload::ITEMS_PER_REQUEST;
 pub(super) use deliver::REFRESHES_MAX;
 use pending::{Indexed, PendingItem, catch_up};
 use quotas::QuotaReader;
@@ -211,5 +211,5 @@ impl Service {
 /// Divides the rejections of a batch into slices that each cost as much as a single request.
 fn slices<T>(all: Vec<T>) -> impl Iterator<Item = Vec<T>> {
     let mut rest = all.into_iter();
-    iter::from_fn(move || (rest.len() > 0).then(|| rest.by_ref().take(ITEMS_PER_TOKEN).collect()))
+    iter::from_fn(move || (rest.len() > 0).then(|| rest.by_ref().take(ITEMS_PER_REQUEST).collect()))
 }

@@ -70,10 +70,10 @@ impl Service {
                 Instant::now() + waits.map(|wait| wait + SHED_AFTER).fold(WAIT_MAX, Duration::min)
             });
             // Boxed to keep the common future small.
-            if !Box::pin(turn.wait(deadline)).await {
+            if let Err(shed) = Box::pin(turn.wait(deadline)).await {
                 turns.report.shed.fetch_add(items.len() as u64, Relaxed);
                 return Err(
-                    self.unless_stalled(first.acquire.resource.as_str(), Cause::Shed.into())
+                    self.unless_stalled(first.acquire.resource.as_str(), Cause::Shed(shed).into())
                 );
             }
         }
