@@ -114,6 +114,7 @@ struct Format {
     generate: Vec<String>,
     embed: Vec<String>,
     starts: Vec<String>,
+    outlasts: Vec<String>,
     input: Vec<String>,
     schemas: Vec<String>,
     hidden_input: Vec<String>,
@@ -172,9 +173,9 @@ impl Provider {
         DATA.formats.get(self.format.as_ref()?)
     }
 
-    /// Returns true if a POST to this path makes a model work, although it has no prompt.
-    fn starts_work(&self, path: &str) -> bool {
-        self.format().is_some_and(|format| format.starts.iter().any(|end| path.ends_with(end)))
+    /// Returns true if a POST to this path starts work that continues after the response.
+    fn outlasts(&self, path: &str) -> bool {
+        self.format().is_some_and(|format| format.outlasts.iter().any(|end| path.ends_with(end)))
     }
 
     /// Formats one of RateQueue's own errors as the provider would.

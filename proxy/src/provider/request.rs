@@ -144,7 +144,7 @@ impl Request {
             && prompt.is_some_and(|prompt| prompt.is_background && prompt.maximum.is_none());
         let is_stream = member(STREAM_KEY) == Some(&Value::Bool(true));
         // Only a stream lasts until the work has ended, and reports its usage.
-        let started = (provider.starts_work(&path) && !is_stream).then(Work::started);
+        let started = (provider.outlasts(&path) && !is_stream).then(Work::started);
         let work = Work::at(&path, model.unwrap_or_default()).or(started).filter(|_| is_post);
         let speech = work.and_then(|_| member(&DATA.billing.characters)?.as_str());
         Self {

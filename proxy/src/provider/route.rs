@@ -102,12 +102,13 @@ impl Route {
         let (provider, for_tokens) = (Provider::named(name), for_tokens.map(Provider::named));
 
         let profile = for_tokens.unwrap_or(provider);
+        let mut starts = profile.format().into_iter().flat_map(|format| &format.starts);
         Self {
             provider,
             is_plain_by_default,
             for_tokens,
             has_prompt: Endpoint::of(profile, is_post, &path).has_prompt(),
-            starts_work: is_post && profile.starts_work(&path),
+            starts_work: is_post && starts.any(|end| path.ends_with(end)),
             has_model,
         }
     }

@@ -10,6 +10,8 @@ export interface Format {
   embed: string[];
   /** The endpoints that make a model work, although their text does not predict the usage. */
   starts: string[];
+  /** Those of `starts` whose work continues after the response. */
+  outlasts: string[];
   input: string[];
   schemas: string[];
   hidden_input: string[];

@@ -69,16 +69,18 @@ export class Endpoint {
 
   /** Returns true if the request makes a model work, or is paid for otherwise. */
   generates(body: Body): boolean {
-    return this.kind !== undefined || this.#startsWork || this.work(body) !== undefined;
+    return (
+      this.kind !== undefined || this.isPostTo(this.format?.starts ?? []) || this.work(body) !== undefined
+    );
   }
 
-  get #startsWork(): boolean {
-    return this.isPostTo(this.format?.starts ?? []);
+  get #outlasts(): boolean {
+    return this.isPostTo(this.format?.outlasts ?? []);
   }
 
   /** True if `work` depends on the body. */
   get hasWorkInBody(): boolean {
-    return this.#startsWork || this.#workRules.some(({ model, unit }) => model ?? unit);
+    return this.#outlasts || this.#workRules.some(({ model, unit }) => model ?? unit);
   }
 
   /** Returns the paid work that the load of a request does not show. */
@@ -87,7 +89,7 @@ export class Endpoint {
     if (listed) return listed;
     const { json } = body;
     // Only a stream lasts until the work has ended, and reports its usage.
-    if (this.#startsWork) return isObject(json) && json.stream === true ? undefined : { pricedBy: ["one"] };
+    if (this.#outlasts) return isObject(json) && json.stream === true ? undefined : { pricedBy: ["one"] };
     const isBackground = this.kind === "generate" && isObject(json) && json[BILLING.background_key] === true;
     return isBackground && !this.#maximum(json) ? { pricedBy: [] } : undefined;
   }

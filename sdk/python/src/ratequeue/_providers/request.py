@@ -107,7 +107,7 @@ class ProviderRequest:
         for rule in data()["billing"]["work"]:
             if self.is_post_to(rule["paths"]) and rule.get("model", "") in (self.model or ""):
                 return dict(rule)
-        if self.is_post_to(self.format.get("starts", ())):
+        if self.is_post_to(self.format.get("outlasts", ())):
             # Only a stream lasts until the work has ended, and reports its usage.
             return None if (self.json or {}).get("stream") is True else {"priced_by": ["one"]}
         is_endless = self.generates and self.json is not None and self.prompt.background and not self.prompt.maximum
