@@ -189,16 +189,22 @@ fn patched_prices(mut prices: Map<String, Value>, request: &Value) -> Map<String
 /// Explains why the price of cached input is missing or implausible.
 fn cache_read_problem(prices: &Map<String, Value>) -> Option<String> {
     let price = |key: &str| prices.get(key).and_then(Value::as_u64);
-    match (price("input").or(price("input_tokens")), price("cache_read")) {
-        (Some(input), Some(cached)) if cached > input => Some(format!(
-            "prices.cache_read ({}) would be above the price of input ({}), but cached tokens never \
-             cost more. Set both prices.",
-            money::show(cached),
-            money::show(input)
-        )),
-        (_, None) if price("input").and(price("output")).is_some() => Some(NEEDS_CACHE_READ.into()),
-        _ => None,
+    if price("input").and(price("output")).is_some() && price("cache_read").is_none() {
+        return Some(NEEDS_CACHE_READ.to_owned());
     }
+    prices.keys().find_map(|key| {
+        // The prefix names a service tier or a kind of tokens.
+        let name = format!("{}input", key.strip_suffix("cache_read")?);
+        let (cached, input) = (price(key)?, price(&name).or(price(&format!("{name}_tokens")))?);
+        (cached > input).then(|| {
+            format!(
+                "prices.{key} ({}) would be above the price of {name} ({}), but cached tokens never \
+                 cost more. Set both prices.",
+                money::show(cached),
+                money::show(input)
+            )
+        })
+    })
 }
 
 fn check_prices(prices: &Map<String, Value>, before: &Value) -> Result<(), Failure> {

@@ -375,8 +375,8 @@ impl From<Refusal> for Failure {
             Refusal::BudgetForbidden(entry) => Self::new(
                 ErrorCode::Forbidden,
                 format!(
-                    "The request would add or remove the budget {entry}, or change the prices that \
-    it is charged, so the API key needs the scope `resources` on every name that this entry can produce."
+                    "The request would add or remove the budget {entry}, change the prices that it is \
+    charged, or delete a definition that has it, so the API key needs the scope `resources` on every name that this entry can produce."
                 ),
             ),
         };

@@ -101,7 +101,8 @@ async fn turning_the_pace_off_keeps_a_full_burst_within_its_quota() {
         let algorithm = if is_full { "sliding_window" } else { "token_bucket" };
         assert_eq!(patched.warns(&[]).body["limits"]["tpm"]["algorithm"], algorithm);
 
-        let lower = preset_with(&json!({"quota": 5000, "burst": burst, "preset_burst": null}));
+        let lower = json!({"quota": 5000, "burst": burst.min(5000), "preset_burst": null});
+        let lower = preset_with(&lower);
         for body in [plain, lower] {
             client.put(PATH, adaptive.clone()).await.is(200);
             let put = client.put(PATH, body).await;
@@ -112,6 +113,14 @@ async fn turning_the_pace_off_keeps_a_full_burst_within_its_quota() {
             }
             let is_adaptive = client.get(PATH).await.body["feedback"]["adaptive"] == true;
             assert_eq!(is_adaptive, is_full);
+        }
+        // No preset has these buckets, so their author has chosen them.
+        for burst in [None, Some(30_000)] {
+            client.put(PATH, adaptive.clone()).await.is(200);
+            client
+                .put(PATH, preset_with(&json!({"burst": burst, "preset_burst": null})))
+                .await
+                .is(200);
         }
     }
 }

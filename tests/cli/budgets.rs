@@ -295,6 +295,8 @@ async fn cached_input_cannot_cost_more_than_other_input() {
         let expected = ["cache_read (1.25) would be above the price of input (0.15)"];
         assert_stderr(&cli(client, line).await, 1, &expected);
     }
+    let tier = cli(client, "template set models --price flex_input=1,flex_cache_read=4").await;
+    assert_stderr(&tier, 1, &["flex_cache_read (4.00) would be above the price of flex_input"]);
     let both = cli(client, "template set models --price input=0.15,cache_read=0.075").await;
     assert_stderr(&both, 0, &[]);
 }

@@ -6,7 +6,7 @@ use super::layer::Layer;
 use super::{Amounts, Definition, Entries, LaneFields, Paths, QueueFields, is_cache_price};
 use crate::model::edit::Added;
 use crate::model::patch::{FeedbackPatch, LanePatch, LeasePatch, LimitPatch, Patch, ResourcePatch};
-use crate::model::spec::{Algorithm, InvalidResource, LimitDraft, LimitSpec, ResourceSpec};
+use crate::model::spec::{Algorithm, InvalidResource, LimitDraft, LimitSpec, ResourceSpec, Rule};
 
 /// In the paths to follow again, this stands for all fields.
 const EVERYTHING: &str = "*";
@@ -227,15 +227,14 @@ impl ResourceSpec {
         extended
     }
 
-    /// Rejects a put that turns `feedback.adaptive` off and keeps such a bucket. A put states its limits
-    /// in full, so a converted bucket would return with the next put of the same file.
+    /// Rejects a put that turns `feedback.adaptive` off and keeps a preset's bucket, which states its quota
+    /// as its burst. A put has its limits in full, so a converted bucket would return with the next put.
     pub(crate) fn check_bounds(&self, after: &Self) -> Result<(), InvalidResource> {
         let turns_off = self.feedback.adaptive && !after.feedback.adaptive;
-        let mut paced = self.limits.iter().filter(|(_, it)| turns_off && it.relies_on_pace());
-        let kept =
-            paced.find(|(name, _)| after.limits.get(*name).is_some_and(LimitSpec::relies_on_pace));
-        let Some((name, _)) = kept else { return Ok(()) };
-        let allowed = "could admit twice its quota without feedback.adaptive, so give it the algorithm sliding_window, or a burst below its quota";
+        let is_presets = |it: &LimitSpec| matches!(it.rule, Rule::TokenBucket { quota, burst, .. } if burst == Some(quota));
+        let mut paced = after.limits.iter().filter(|(_, it)| turns_off && it.relies_on_pace());
+        let Some((name, _)) = paced.find(|(_, it)| is_presets(it)) else { return Ok(()) };
+        let allowed = "could admit twice its quota without feedback.adaptive, so give it the algorithm sliding_window, or a small burst. To allow that much, omit its burst";
         Err(InvalidResource::new(format!("limits.{name}"), allowed))
     }
 }
