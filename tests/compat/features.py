@@ -318,8 +318,8 @@ def remove_regions(cluster: LocalCluster) -> None:
         remove_node(cluster, number)
 
 
-def remove_node(cluster: LocalCluster, number: int) -> None:
-    code, output = cluster.command("remove-node", "--id", str(number), "--shrink").wait()
+def remove_node(cluster: LocalCluster, number: int, *flags: str) -> None:
+    code, output = cluster.command("remove-node", "--id", str(number), "--shrink", *flags).wait()
     if code:
         raise Failed(f"`remove-node` exited with {code}: {output}")
     cluster.forget(number)

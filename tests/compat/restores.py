@@ -38,7 +38,7 @@ def restore_region(cluster: LocalCluster, partial_backup: Path) -> None:
     prepare = ("restore", "--region", REGION, "--from", backup, *new)
     eventually("the region's restore is prepared", lambda: run(cluster.binary, *prepare).returncode == 0)
     cluster.start(_NEW)
-    remove_node(cluster, _LOST)
+    remove_node(cluster, _LOST, "--discard-usage")
     code, output = cluster.command("add-node", "--id", str(_NEW)).wait()
     if code:
         raise Failed(f"`add-node` exited with {code}: {output}")

@@ -93,7 +93,7 @@ def test_a_lost_node_can_be_removed_instead(recorded):
 def test_usage_reports_name_a_lost_region_that_was_removed_below_the_level_that_records_it(recorded):
     cluster, facts = recorded
     killed_cluster.start(cluster, 1, 2)
-    code, text = cluster.command("remove-node", "--id", "3", "--shrink").wait()
+    code, text = cluster.command("remove-node", "--id", "3", "--shrink", "--discard-usage").wait()
     assert code == 0, text
     eventually("the cluster serves clients", lambda: cluster.get(1, "/v1/usage")[0] == 200)
     report = run(BINARY, "usage", "--from", "2020-01", "--url", cluster.client(1).url)
