@@ -6,11 +6,11 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use reqwest::Method;
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
 use crate::addresses::Addresses;
-use crate::harness::{ApiResponse, Client, assert_no_api_key, eventually};
+use crate::harness::{ApiResponse, Client, assert_no_api_key, eventually, suspend};
 
 /// The path of the binary under test.
 pub const BINARY: &str = env!("CARGO_BIN_EXE_ratequeue");
@@ -209,16 +209,8 @@ impl Member {
         Pid::from_raw(i32::try_from(pid).unwrap()).unwrap()
     }
 
-    /// Suspends the process with its connections open, like a node that hangs. Waits until it has
-    /// stopped, because its other threads keep running until the first one handles the signal.
     pub fn suspend(&self) {
-        self.signal(Signal::STOP);
-        let stopped = waitpid(Some(self.pid()), WaitOptions::UNTRACED).unwrap();
-        assert!(
-            stopped.is_some_and(|(_, status)| status.stopped()),
-            "node {} did not stop",
-            self.id
-        );
+        suspend(self.pid());
     }
 
     /// Sends SIGKILL and waits for the process to exit.

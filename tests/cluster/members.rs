@@ -142,7 +142,7 @@ async fn with_separate_leaders() -> Cluster {
 async fn a_regional_leader_that_just_froze_can_be_removed() {
     let _machine = MachineLock::shared();
     let cluster = with_separate_leaders().await;
-    cluster.node(1).signal(Signal::STOP);
+    cluster.node(1).suspend();
     assert_success(&cluster.cli(&["remove-node", "--id", "1", "--shrink"]).await);
     cluster.node(1).signal(Signal::CONT);
     wait_for_voters(&cluster, &[2, 3], &[2, 3]).await;

@@ -128,7 +128,7 @@ async fn a_silent_region_gets_503_and_its_waiters_poll_again_once_it_returns() {
         async || cluster.at(1).acquire_with("r", "w", (DEADLINE, "2500"), body.clone()).await;
     poll().await.is(202);
 
-    cluster.node(2).signal(Signal::STOP);
+    cluster.node(2).suspend();
     let sent = Instant::now();
     poll().await.is(503);
     assert!(sent.elapsed() < Duration::from_secs(4), "{:?}", sent.elapsed());

@@ -22,7 +22,7 @@ pub use http::{ApiResponse, Client, LEVEL, bare_client, concurrency, rate};
 pub use in_process::InProcessNode;
 pub use node::{
     Node, Start, TestDir, program_at_terminal, program_in_session, ratequeue_command, run, run_in,
-    url_in,
+    suspend, url_in,
 };
 pub use proxy::{Cut, Proxy};
 pub use secrets::{assert_no_api_key, key_in};

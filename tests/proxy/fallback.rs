@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join_all};
-use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::setup::{ProxyProcess, Setup, USAGE, Upstream, assert_rejected, send};
@@ -92,7 +91,7 @@ async fn slow_an_outage_reaches_all_waiters_promptly() {
     setup.wait_for_stat("/queue_depth", 100).await;
     accept_all(setup.upstream);
 
-    setup.node.signal(Signal::STOP);
+    setup.node.suspend();
     let began = Instant::now();
     assert!(join_all(waiters).await.into_iter().all(|it| it.unwrap().status() == 200));
     // Most waiters would need 7 or 8 s to notice the outage themselves.

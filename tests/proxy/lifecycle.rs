@@ -2,8 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
-
 use super::setup::{DEAD_URL, ProxyProcess, Setup, USAGE, Upstream, assert_rejected, send};
 use crate::harness::run;
 
@@ -89,7 +87,7 @@ async fn the_allow_fallback_forwards_requests_while_the_node_is_down() {
 #[tokio::test]
 async fn the_fallback_applies_to_all_resources_while_no_node_responds() {
     let setup = Setup::start(&["--on-unavailable", "allow"]).await;
-    setup.node.signal(Signal::STOP);
+    setup.node.suspend();
     setup.exchange(200, "", USAGE).await;
 
     let began = Instant::now();

@@ -24,7 +24,7 @@ async fn a_queued_request_falls_back_when_its_node_hangs_and_leases_resume_after
     let holder = setup.stream("").await;
     let waiter = send(setup.proxy.chat());
     setup.wait_for_stat("/queue_depth", 1).await;
-    setup.node.signal(Signal::STOP);
+    setup.node.suspend();
     setup.upstream.next().await.1.respond(200, "", USAGE).await;
     assert_eq!(waiter.await.unwrap().status(), 200);
 

@@ -5,6 +5,7 @@ import dns from "node:dns";
 import { test } from "node:test";
 import type { RateQueue } from "../src/index.js";
 import { connect, NOWHERE, ONE_SLOT, serve, skipper, startCluster, startNode, until } from "./harness.js";
+import { suspend } from "./suspend.js";
 
 function isDegraded(rq: RateQueue, name: string): Promise<boolean> {
   return rq.acquire(name, (lease) => lease.degraded);
@@ -48,7 +49,7 @@ test("a hung cluster is an outage of all names until a node responds", async (t)
   const { url, child } = await startNode();
   const { rq } = connect(t, url, { onUnavailable: "allow" });
   await rq.resources.put("r", ONE_SLOT);
-  child.kill("SIGSTOP");
+  suspend(child.pid);
   assert.ok(await isDegraded(rq, "user:0"));
   await assertOpensAtOnce(rq, "r");
   child.kill("SIGCONT");
@@ -85,7 +86,7 @@ test("a lost region does not open local limits", async (t) => {
     await rq.resources.put(placement, { ...ONE_SLOT, placement });
     await isDegraded(rq, placement);
   }
-  far.child.kill("SIGSTOP");
+  suspend(far.child.pid);
   assert.deepEqual([await isDegraded(rq, "us"), await isDegraded(rq, "eu")], [true, false]);
   far.child.kill("SIGCONT");
 });

@@ -14,10 +14,11 @@ test("a process with several clients exits while its node hangs", async (t) => {
   });
   const script = `
     import { RateQueue } from ${JSON.stringify(new URL("../../src/index.js", import.meta.url).href)};
+    import { suspend } from ${JSON.stringify(new URL("../suspend.js", import.meta.url).href)};
     const clients = [1, 2, 3, 4].map(() => new RateQueue({ url: "${url}", retryTimeoutMs: 700 }));
     const options = { load: { input: 1 }, retryTimeoutMs: 20_000 };
     const leases = await Promise.all(clients.map((rq) => rq.acquire("r", options)));
-    process.kill(${child.pid}, "SIGSTOP");
+    suspend(${child.pid});
     for (const lease of leases) await lease.release({ billed: { input: 5 } });`;
   const args = ["--input-type=module", "--eval", script];
   const { stderr } = await promisify(execFile)(process.execPath, args, { timeout: 45_000 });
@@ -29,10 +30,11 @@ test("a process exits while both releases and cleanups are repeated", async (t) 
   await connect(t, url).rq.resources.put("r", { limits: { slots: { kind: "concurrency", quota: 4 } } });
   const script = `
     import { RateQueue } from ${JSON.stringify(new URL("../../src/index.js", import.meta.url).href)};
+    import { suspend } from ${JSON.stringify(new URL("../suspend.js", import.meta.url).href)};
     const clients = [1, 2].map(() => new RateQueue({ url: "${url}", retryTimeoutMs: 700 }));
     const options = { ttlMs: 300_000, retryTimeoutMs: 20_000 };
     const leases = await Promise.all(clients.map((rq) => rq.acquire("r", options)));
-    process.kill(${child.pid}, "SIGSTOP");
+    suspend(${child.pid});
     for (const lease of leases) await lease.release();
     await clients[0].acquire("r", { timeoutMs: 0 }).catch(() => {});`;
   const args = ["--input-type=module", "--eval", script];
