@@ -53,9 +53,11 @@ const WINDOW: u32 = 32;
 /// The window grows by its own size for each such time that a commit needs at least.
 const WINDOW_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Once a flow is being shed, its requests leave the queue this long before they must be answered. The node
-/// needs a few rounds to notice a new connection, and again to send a rejection.
-const REJECTION_TIME: Duration = watch::ROUND_MAX.saturating_mul(5);
+/// The node needs a few rounds to notice a new connection, and again to send a rejection. A rejection that
+/// comes too late causes a cleanup, which lengthens the rounds further.
+const REJECTION_ROUNDS: u32 = 5;
+/// Once a flow is being shed, its requests leave the queue at least this long before they must be answered.
+const REJECTION_TIME: Duration = watch::ROUND_MAX.saturating_mul(REJECTION_ROUNDS);
 /// The bounds of the delay that a rejection asks for.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -214,6 +216,8 @@ impl Turn<'_> {
     /// retries are spread over the time that the flow's backlog needs.
     pub async fn wait(&mut self, answer_by: tokio::time::Instant) -> Result<(), Shed> {
         let Some(mut start) = self.start.take() else { return Ok(()) };
+        let excess = self.turns.queue.lock().usual_round.saturating_sub(watch::ROUND_MAX);
+        let answer_by = answer_by.checked_sub(REJECTION_ROUNDS * excess).unwrap_or(answer_by);
         let early = answer_by.checked_sub(REJECTION_TIME).unwrap_or(answer_by);
         // After a mere burst, the oldest request is the next to start.
         let is_in_order = || !self.turns.queue.lock().sheds(&self.flow);

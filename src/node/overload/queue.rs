@@ -140,6 +140,8 @@ pub struct Queue {
     held: BTreeSet<Flow>,
     /// The requests of unused flows that may still start in this round without a token.
     pub credit: u32,
+    /// The average length of the recent rounds.
+    pub usual_round: Duration,
     arrivals: u64,
     waiting: usize,
 }

@@ -132,6 +132,28 @@ async fn a_request_is_rejected_early_only_once_its_flow_misses_turns() {
 }
 
 #[tokio::test]
+async fn lasting_long_rounds_bring_a_rejection_forward() {
+    for (rounds, round_ms, is_early) in [(1, 100, false), (10, 200, true)] {
+        let (turns, mut watch) = (stalled_turns(), Watch::new(Instant::now()));
+        turns.with_queue(|queue, now| {
+            for _ in 0..rounds {
+                watch.apply(queue, Round { time: round_ms * MS, responses: 0, read: 0 }, now);
+            }
+            (queue.tokens, queue.credit) = (Some(0), 0);
+        });
+        let mut turn = turns.ask(flow(0, 0, 0), 1, Stage::Read, || false).unwrap();
+        let began = tokio::time::Instant::now();
+        if is_early {
+            assert!(
+                timeout_at(began + 100 * MS, turn.wait(began + 375 * MS)).await.unwrap().is_err()
+            );
+        } else {
+            assert!(turn.wait(began + 375 * MS).await.is_err() && began.elapsed() >= 375 * MS);
+        }
+    }
+}
+
+#[tokio::test]
 async fn retries_are_spread_over_the_time_that_the_backlog_of_their_flow_needs() {
     // The flow has started 20 requests in the last second.
     for (waiting, seconds) in [(10, 1.0), (80, 4.0), (2_000, 10.0)] {

@@ -30,6 +30,8 @@ const RESPONSES_PER_TOKEN: u32 = 8;
 const OVERFLOW_TASKS: usize = 128;
 /// A round that is this quick, and has no responses, has found the request threads idle.
 const IDLE_TIME: Duration = Duration::from_millis(2);
+/// The rounds of about this much time count for their average.
+const AVERAGE_TIME: Duration = Duration::from_millis(500);
 /// The time between two checks of the windows.
 const WIDEN_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -114,6 +116,9 @@ impl Watch {
             queue.sweep(now);
         }
 
+        let weight = round.time.max(INTERVAL).div_duration_f64(AVERAGE_TIME).min(1.0);
+        queue.usual_round = queue.usual_round.mul_f64(1.0 - weight) + round.time.mul_f64(weight);
+
         let is_long = round.time >= ROUND_MAX;
         if is_long || queue.tokens.is_some() {
             self.tokens = self.next_tokens(round, queue.tokens.unwrap_or(0));
@@ -121,7 +126,7 @@ impl Watch {
         }
         queue.deal();
         if round.time < ROUND_MAX / 2 && !queue.lacks_tokens() {
-            (self.tokens, queue.tokens) = (0, None);
+            (self.tokens, queue.tokens, queue.usual_round) = (0, None, Duration::ZERO);
         }
     }
 
