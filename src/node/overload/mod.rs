@@ -53,11 +53,10 @@ const WINDOW: u32 = 32;
 /// The window grows by its own size for each such time that a commit needs at least.
 const WINDOW_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The node needs a few rounds to notice a new connection, and again to send a rejection. A rejection that
-/// comes too late causes a cleanup, which lengthens the rounds further.
+/// The requests of a heavy flow leave the queue this many rounds before they must be answered. The node needs
+/// them to notice a new connection, and to send a rejection. A late rejection would cause a cleanup, which
+/// lengthens the rounds further.
 const REJECTION_ROUNDS: u32 = 5;
-/// Once a flow is being shed, its requests leave the queue at least this long before they must be answered.
-const REJECTION_TIME: Duration = watch::ROUND_MAX.saturating_mul(REJECTION_ROUNDS);
 /// The bounds of the delay that a rejection asks for.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -216,13 +215,14 @@ impl Turn<'_> {
     /// retries are spread over the time that the flow's backlog needs.
     pub async fn wait(&mut self, answer_by: tokio::time::Instant) -> Result<(), Shed> {
         let Some(mut start) = self.start.take() else { return Ok(()) };
-        let excess = self.turns.queue.lock().usual_round.saturating_sub(watch::ROUND_MAX);
-        let answer_by = answer_by.checked_sub(REJECTION_ROUNDS * excess).unwrap_or(answer_by);
-        let early = answer_by.checked_sub(REJECTION_TIME).unwrap_or(answer_by);
-        // After a mere burst, the oldest request is the next to start.
-        let is_in_order = || !self.turns.queue.lock().sheds(&self.flow);
+        let margin = REJECTION_ROUNDS * self.turns.queue.lock().usual_round.max(watch::ROUND_MAX);
+        // The other requests of this round must enter the queue first, to show which flows are heavy.
+        let soonest = answer_by.min(tokio::time::Instant::now() + watch::INTERVAL);
+        let early = answer_by.checked_sub(margin).unwrap_or(answer_by).max(soonest);
+        // In a light flow, the oldest request is about to start.
+        let is_light = || !self.turns.queue.lock().is_heavy(&self.flow);
         if timeout_at(early, &mut start).await.is_ok()
-            || (is_in_order() && timeout_at(answer_by, start).await.is_ok())
+            || (is_light() && timeout_at(answer_by, start).await.is_ok())
         {
             return Ok(());
         }

@@ -36,6 +36,8 @@ const REJECTIONS_MIN: u32 = 32;
 const MEMORY: Duration = Duration::from_secs(1);
 /// The time between two calls of [`Queue::sweep`].
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// The most waiting requests of a light flow.
+const LIGHT_MAX: usize = 8;
 /// This many doublings make any window larger than the proposer's queue.
 const DOUBLINGS_MAX: u32 = 10;
 /// No further flow is checked for repeats while this many are known.
@@ -161,9 +163,11 @@ impl Queue {
         self.lines.get(flow).is_some_and(|line| line.window().is_some())
     }
 
-    /// Returns true if the requests of a flow are missing their turns.
-    pub fn sheds(&self, flow: &Flow) -> bool {
-        self.lines.get(flow).is_some_and(|line| line.is_newest_first)
+    /// Returns true if the requests of a flow are many, or are missing their turns.
+    pub fn is_heavy(&self, flow: &Flow) -> bool {
+        self.lines
+            .get(flow)
+            .is_some_and(|line| line.is_newest_first || line.waiters.len() > LIGHT_MAX)
     }
 
     /// Returns the time that the waiting requests of a flow need at its recent rate.

@@ -11,6 +11,7 @@ use super::watch::{Round, Watch};
 use super::*;
 
 const MS: Duration = Duration::from_millis(1);
+const REJECTION_TIME: Duration = Duration::from_millis(125);
 
 fn flow(key: u64, resource: u64, lane: u64) -> Flow {
     Flow {
@@ -132,8 +133,10 @@ async fn a_request_is_rejected_early_only_once_its_flow_misses_turns() {
 }
 
 #[tokio::test]
-async fn lasting_long_rounds_bring_a_rejection_forward() {
-    for (rounds, round_ms, is_early) in [(1, 100, false), (10, 200, true)] {
+async fn lasting_long_rounds_bring_only_the_rejections_of_a_heavy_flow_forward() {
+    for (rounds, round_ms, others, is_early) in
+        [(1, 100, 20, false), (10, 200, 2, false), (10, 200, 20, true)]
+    {
         let (turns, mut watch) = (stalled_turns(), Watch::new(Instant::now()));
         turns.with_queue(|queue, now| {
             for _ in 0..rounds {
@@ -141,14 +144,15 @@ async fn lasting_long_rounds_bring_a_rejection_forward() {
             }
             (queue.tokens, queue.credit) = (Some(0), 0);
         });
-        let mut turn = turns.ask(flow(0, 0, 0), 1, Stage::Read, || false).unwrap();
+        let ask = || turns.ask(flow(0, 0, 0), 1, Stage::Read, || false).unwrap();
+        let (mut turn, _others) = (ask(), (0..others).map(|_| ask()).collect::<Vec<_>>());
         let began = tokio::time::Instant::now();
         if is_early {
             assert!(
                 timeout_at(began + 100 * MS, turn.wait(began + 375 * MS)).await.unwrap().is_err()
             );
         } else {
-            assert!(turn.wait(began + 375 * MS).await.is_err() && began.elapsed() >= 375 * MS);
+            assert!(turn.wait(began + 375 * MS).await.is_err() && began.elapsed() >= 250 * MS);
         }
     }
 }
