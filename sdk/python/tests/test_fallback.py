@@ -76,7 +76,8 @@ def test_a_plain_lease_states_only_an_outcome_that_it_was_given(observed, gate, 
 
 
 def test_an_outage_reaches_a_request_without_a_timeout(setup):
-    s = setup(reject_fraction=1, stray_status=529)
+    # The pause must outlast the test, so that the request with a timeout has something to wait for.
+    s = setup(reject_fraction=1, stray_status=529, stray_delay_s=50)
     s.client.resources.put(s.name, ratequeue.presets.anthropic(rpm=6000, itpm=10**7, otpm=10**7))
     with s.wrap(anthropic.Anthropic(api_key="mock", base_url=s.url, max_retries=0)) as wrapped:
         for _ in range(10):
