@@ -13,6 +13,8 @@ use crate::harness::{Client, Node, Start, concurrency, eventually, rate, run, sl
 
 /// At 10 ms each, their requests would wait for 5 s.
 const CALLERS: usize = 500;
+/// The most by which a rejection precedes the time at which its request must be answered.
+const EARLY_MAX: Duration = Duration::from_secs(1);
 
 async fn slow_node() -> Node {
     let start = Start::dev();
@@ -42,7 +44,10 @@ impl Surge {
                 self.granted.fetch_add(1, Relaxed);
             } else {
                 response.problem(429, "too-many-requests");
-                assert!(sent.elapsed() >= Duration::from_millis(3_375), "shed too early");
+                assert!(
+                    sent.elapsed() >= Duration::from_millis(3_500) - EARLY_MAX,
+                    "shed too early"
+                );
                 self.shed.fetch_add(1, Relaxed);
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
@@ -153,7 +158,7 @@ async fn slow_every_acquire_of_a_surge_is_answered_by_its_deadline_and_a_rejecti
         if !response.is_success() {
             let delay_ms = response.problem(429, "too-many-requests").u64("retry_after_ms");
             assert!((1_000..=10_000).contains(&delay_ms), "retry after {delay_ms} ms");
-            assert!(sent.elapsed() >= Duration::from_millis(1_375), "shed too early");
+            assert!(sent.elapsed() >= Duration::from_millis(1_500) - EARLY_MAX, "shed too early");
         }
         (response.is_success(), sent.elapsed())
     });

@@ -57,6 +57,8 @@ const WINDOW_INTERVAL: Duration = Duration::from_millis(10);
 /// them to notice a new connection, and to send a rejection. A late rejection would cause a cleanup, which
 /// lengthens the rounds further.
 const REJECTION_ROUNDS: u32 = 5;
+/// Longer rounds do not count in full, so that one stall cannot shed requests with a distant deadline.
+const REJECTION_ROUND_MAX: Duration = Duration::from_millis(200);
 /// The bounds of the delay that a rejection asks for.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -215,7 +217,8 @@ impl Turn<'_> {
     /// retries are spread over the time that the flow's backlog needs.
     pub async fn wait(&mut self, answer_by: tokio::time::Instant) -> Result<(), Shed> {
         let Some(mut start) = self.start.take() else { return Ok(()) };
-        let margin = REJECTION_ROUNDS * self.turns.queue.lock().usual_round.max(watch::ROUND_MAX);
+        let round = self.turns.queue.lock().usual_round;
+        let margin = REJECTION_ROUNDS * round.clamp(watch::ROUND_MAX, REJECTION_ROUND_MAX);
         // The other requests of this round must enter the queue first, to show which flows are heavy.
         let soonest = answer_by.min(tokio::time::Instant::now() + watch::INTERVAL);
         let early = answer_by.checked_sub(margin).unwrap_or(answer_by).max(soonest);
