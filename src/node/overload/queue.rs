@@ -36,8 +36,8 @@ const REJECTIONS_MIN: u32 = 32;
 const MEMORY: Duration = Duration::from_secs(1);
 /// The time between two calls of [`Queue::sweep`].
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// The most waiting requests of a light flow.
-const LIGHT_MAX: usize = 8;
+/// The most waiting requests of a light flow. Random arrivals below the capacity rarely queue more.
+const LIGHT_MAX: usize = 16;
 /// This many doublings make any window larger than the proposer's queue.
 const DOUBLINGS_MAX: u32 = 10;
 /// No further flow is checked for repeats while this many are known.
@@ -64,6 +64,8 @@ struct Line {
     has_moved: bool,
     /// The requests that have started between the last two sweeps, and since then.
     started: [u32; 2],
+    /// The sweeps that the line has met. Two enclose its first whole interval.
+    sweeps: u8,
 }
 
 #[derive(Debug)]
@@ -170,9 +172,10 @@ impl Queue {
             .is_some_and(|line| line.is_newest_first || line.waiters.len() > LIGHT_MAX)
     }
 
-    /// Returns the time that the waiting requests of a flow need at its recent rate.
+    /// Returns the time that the waiting requests of a flow need at its recent rate, once that is known.
     pub fn backlog(&self, flow: &Flow) -> Duration {
-        let Some(Line { waiters, started: [earlier, recent], .. }) = self.lines.get(flow) else {
+        let measured = self.lines.get(flow).filter(|line| line.sweeps >= 2);
+        let Some(Line { waiters, started: [earlier, recent], .. }) = measured else {
             return Duration::ZERO;
         };
         SWEEP_INTERVAL * u32::try_from(waiters.len()).unwrap_or(u32::MAX)
@@ -308,7 +311,7 @@ impl Queue {
         self.lines.retain(|_, line| {
             line.repeats.take_if(|repeats| now >= repeats.until && line.waiters.is_empty());
             line.doublings = line.doublings.saturating_sub(1);
-            line.started = [line.started[1], 0];
+            (line.started, line.sweeps) = ([line.started[1], 0], line.sweeps.saturating_add(1));
             !line.is_unused()
         });
         self.rotation.retain(&|flow| self.lines.contains_key(flow));

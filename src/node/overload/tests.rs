@@ -135,7 +135,7 @@ async fn a_request_is_rejected_early_only_once_its_flow_misses_turns() {
 #[tokio::test]
 async fn lasting_long_rounds_bring_only_the_rejections_of_a_heavy_flow_forward() {
     for (rounds, round_ms, others, is_early) in
-        [(1, 100, 20, false), (10, 200, 2, false), (10, 200, 20, true)]
+        [(1, 100, 20, false), (10, 200, 12, false), (10, 200, 20, true)]
     {
         let (turns, mut watch) = (stalled_turns(), Watch::new(Instant::now()));
         turns.with_queue(|queue, now| {
@@ -165,7 +165,9 @@ async fn retries_are_spread_over_the_time_that_the_backlog_of_their_flow_needs()
         let ask = |lane| turns.ask(flow(0, 0, lane), 1, Stage::Read, || false).unwrap();
         let _others: Vec<_> = (1..20 + waiting).map(|_| ask(0)).collect();
         turns.with_queue(|queue, now| {
+            queue.sweep(now);
             deal(queue, 20);
+            assert_eq!(queue.backlog(&flow(0, 0, 0)), Duration::ZERO, "the rate is not known yet");
             queue.sweep(now);
         });
 
