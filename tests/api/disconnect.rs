@@ -256,3 +256,35 @@ async fn a_lapsed_lease_costs_no_tokens() {
         metrics.lines().find(|line| line.contains("outcome=\"lapsed\"") && line.contains("\"r\""));
     assert!(lapsed.is_some_and(|line| line.ends_with(" 1")), "{lapsed:?}");
 }
+
+#[tokio::test]
+async fn a_release_is_applied_although_its_client_has_gone() {
+    let node = InProcessNode::start().await;
+    let client = &node.client;
+    client.create("r", rate(1_000_000, 3_600_000)).await;
+    let mut ids = Vec::new();
+    for is_batch in [false, true].repeat(10) {
+        let id = client.granted("r", json!({"load": 100, "ttl_ms": 600_000})).await.id();
+        let (path, body) = if is_batch {
+            ("/v1/release:batch".to_owned(), json!({"items": [{"id": id, "used": 900}]}))
+        } else {
+            (format!("/v1/leases/{id}/release"), json!({"used": 900}))
+        };
+        let body = body.to_string();
+        let request = format!(
+            "POST {path} HTTP/1.1\r\nHost: node\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        TcpStream::connect(client.address()).unwrap().write_all(request.as_bytes()).unwrap();
+        ids.push(id);
+    }
+
+    for id in ids {
+        eventually("the release is applied", async || {
+            (client.lease(&id).await.body["state"] == "released").then_some(())
+        })
+        .await;
+    }
+    let usage = client.get("/v1/resources/r/usage").await;
+    assert_eq!(usage.body["limits"]["tpm"]["used"], 20 * 900);
+}

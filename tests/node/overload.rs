@@ -139,7 +139,7 @@ async fn slow_of_the_other_requests_of_clients_that_have_gone_only_releases_are_
     }
 
     eventually("the release is applied", async || {
-        (node.client.lease(&lease).await.body["state"] != "held").then_some(())
+        (node.client.lease(&lease).await.body["state"] == "released").then_some(())
     })
     .await;
     let read = requests_read(&node);
@@ -147,7 +147,8 @@ async fn slow_of_the_other_requests_of_clients_that_have_gone_only_releases_are_
 }
 
 #[tokio::test]
-async fn slow_every_acquire_of_a_surge_is_answered_by_its_deadline_and_a_rejection_has_no_effect() {
+async fn timed_every_acquire_of_a_surge_is_answered_by_its_deadline_and_a_rejection_has_no_effect()
+{
     let node = slow_node().await;
     node.client.create("r", rate(1_000_000, 3_600_000)).await;
     // Four times the capacity for 3 s. Reading them all would take 12 s.

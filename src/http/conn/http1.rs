@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
@@ -13,6 +13,7 @@ use axum::response::Response;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use http_body_util::BodyExt;
+use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -24,7 +25,7 @@ use super::head_timer::HeadTimer;
 use super::idle::InFlight;
 use super::server::Session;
 use super::tls::ClientStream;
-use super::{HEAD_BYTES_MAX, HEAD_TIMEOUT};
+use super::{HEAD_BYTES_MAX, HEAD_TIMEOUT, is_release};
 use crate::http::problem::Failure;
 
 /// The maximum number of headers in a request.
@@ -36,10 +37,11 @@ const LINGER_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves a connection until the client closes it or `shutdown` resolves.
 pub async fn serve(stream: ClientStream, session: Session, shutdown: impl Future<Output = ()>) {
-    let mut io = Intercepted { stream, parse_error: None };
-    let has_unread_body = AtomicBool::new(false);
-    let service = service_fn(|request| {
+    let (has_unread_body, is_releasing) = (AtomicBool::new(false), &AtomicBool::new(false));
+    let mut io = Intercepted { stream, parse_error: None, is_releasing };
+    let service = service_fn(|request: hyper::Request<Incoming>| {
         let (in_flight, has_unread_body) = (session.connection.begin_request(), &has_unread_body);
+        is_releasing.store(is_release(request.uri().path()), Ordering::Relaxed);
         // With `max_headers` set, hyper would copy two large arrays for each request.
         let responding = match request.headers().len() {
             ..=HEADERS_MAX => session.respond(request),
@@ -47,6 +49,7 @@ pub async fn serve(stream: ClientStream, session: Session, shutdown: impl Future
         };
         let is_tls = session.server.tls.is_some();
         responding.map(move |mut response| {
+            is_releasing.store(false, Ordering::Relaxed);
             // A new connection would not wait unread, and would cost a handshake.
             if is_tls && response.status() == StatusCode::TOO_MANY_REQUESTS {
                 response.headers_mut().remove(header::CONNECTION);
@@ -78,7 +81,7 @@ pub async fn serve(stream: ClientStream, session: Session, shutdown: impl Future
     };
 
     // Errors from here on mean that the client is gone.
-    let Intercepted { mut stream, parse_error } = io;
+    let Intercepted { mut stream, parse_error, .. } = io;
     if let Some(failure) = parse_error {
         let response = crate::http::refusal(session.server.node, &HeaderMap::new(), failure);
         let _ = stream.write_all(&encode(response).await).await;
@@ -133,12 +136,16 @@ pub async fn encode(response: Response) -> Vec<u8> {
 /// The stream as hyper sees it. hyper responds to a malformed request with an empty 400 or 431 and
 /// offers no hook to change that, so this wrapper withholds that response and the shutdown.
 /// [`serve`] then sends a problem document in its place.
-struct Intercepted {
+///
+/// hyper also drops a request when the stream ends, so the end is withheld until a release has its
+/// response.
+struct Intercepted<'a> {
     stream: ClientStream,
     parse_error: Option<Failure>,
+    is_releasing: &'a AtomicBool,
 }
 
-impl Intercepted {
+impl Intercepted<'_> {
     /// Returns true, and records the cause, if `bytes` is a response that hyper generated. All
     /// other responses have the served-by header.
     fn withholds(&mut self, bytes: &[u8]) -> bool {
@@ -158,17 +165,23 @@ impl Intercepted {
     }
 }
 
-impl AsyncRead for Intercepted {
+impl AsyncRead for Intercepted<'_> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+        let filled = buffer.filled().len();
+        let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
+        // The release runs in this task, so its progress causes the next read.
+        if buffer.filled().len() == filled && self.is_releasing.load(Ordering::Relaxed) {
+            return Poll::Pending;
+        }
+        Poll::Ready(read)
     }
 }
 
-impl AsyncWrite for Intercepted {
+impl AsyncWrite for Intercepted<'_> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

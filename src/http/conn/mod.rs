@@ -18,3 +18,8 @@ use std::time::Duration;
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 /// The time allowed for a request's head to arrive, and thus for a connection to stay idle.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(75);
+
+/// Returns true for the path of a release. It decides a bill, so it is applied even if its client has gone.
+fn is_release(path: &str) -> bool {
+    path.ends_with("/release") || path.ends_with("/release:batch")
+}

@@ -19,7 +19,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::http1;
+use super::{http1, is_release};
 use crate::http::delivery::{Delivery, HasWaited};
 use crate::http::extract::RequestKey;
 use crate::http::problem::Failure;
@@ -90,7 +90,7 @@ enum Start<'a> {
         /// It is empty or incomplete if the rest has not arrived.
         body: &'a [u8],
     },
-    /// It decides a bill, so it is read even if its client has gone.
+    /// It is read even if its client has gone.
     Release,
     OtherRequest,
     /// Usually a TLS handshake.
@@ -115,7 +115,7 @@ impl<'a> Start<'a> {
             || (path.ends_with("/acquire:batch") && headers.contains_key(DEADLINE));
         if method == "POST" && is_acquire && !headers.contains_key(CANCEL) {
             Self::Acquire { path, headers, body }
-        } else if path.ends_with("/release") || path.ends_with("/release:batch") {
+        } else if is_release(path) {
             Self::Release
         } else {
             Self::OtherRequest
