@@ -71,6 +71,7 @@ impl Fake {
             let deadline_ms = deadline_ms(&request).unwrap_or_default();
             let response = match self.reply(node, request).as_str() {
                 "429 too-many-requests" => too_many_requests(200, ""),
+                "429 backlog" => too_many_requests(10_000, ""),
                 "shed" => {
                     sleep(Duration::from_millis(deadline_ms - (deadline_ms / 4).min(1_000))).await;
                     too_many_requests(1_000, "connection: close\r\n")

@@ -16,6 +16,9 @@ use crate::error::ErrorCode;
 /// Initial delay of the exponential backoff.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// A queued acquire obeys the delay of an overloaded node for this long. A longer silence could cost it
+/// its position.
+const QUEUED_DELAY_MAX: Duration = Duration::from_secs(1);
 /// A long poll that is disconnected after at least this time hit an idle timeout, and is retried at
 /// once.
 const IDLE_MIN: Duration = Duration::from_millis(500);
@@ -222,7 +225,8 @@ impl Retries {
         let Some(node) = retry_target(failure.cause, failure.elapsed, call.is_queued) else {
             return Err(failure.error);
         };
-        let required = required_delay(&failure.error);
+        let required_max = if call.is_queued { QUEUED_DELAY_MAX } else { Duration::MAX };
+        let required = required_delay(&failure.error).min(required_max);
         self.no_effect &= failure.cause.no_effect();
         self.never_connected &= failure.cause == Cause::NotConnected;
         let had_no_time = failure.cause == Cause::TimedOut && failure.elapsed < TRY_MIN;

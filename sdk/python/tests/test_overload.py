@@ -112,6 +112,8 @@ class Fake:
     def _encode(reply: str, lease_id: str) -> bytes:
         if reply == SHED:
             return problem(429, retry_after_ms=200)
+        if reply == "429 backlog":
+            return problem(429, retry_after_ms=10_000)
         if reply == "410 expired":
             return problem(410, code="lease-ended", state="expired", lease=lease_id)
         return test_rules.answer(reply, 60_000, lease_id)

@@ -364,7 +364,8 @@ export class Acquisition {
     const { signal, timeoutMs, cutoff, hasFallback } = this;
     let patienceMs = timeoutMs === validate.DURATION_MS_MAX ? DEFAULT_WAIT_MS : Infinity;
     if (timeoutMs === 0) patienceMs = Math.min(this.retryTimeoutMs, budgetMs + LAST_POLL_MS, GRACE_MS);
-    const acquire = { timeoutMs, cutoff, hasFallback, until: started + patienceMs };
+    const isQueued = this.#polledAt < Infinity;
+    const acquire = { timeoutMs, cutoff, hasFallback, isQueued, until: started + patienceMs };
     // The process may have been busy until after the deadline, and the node still needs time to respond.
     return { budgetMs, until: Math.max(this.#deadline, started + LAST_POLL_MS), signal, acquire };
   }

@@ -29,6 +29,8 @@ const BACKOFF_MS = { min: 20, max: 1000 };
 export const ATTEMPT_MS = { min: 50, fair: 200, last: 1000, max: 4000 };
 /** The largest random addition to a node's `retry_after_ms`, as a fraction of it. */
 const JITTER = 0.25;
+/** A queued acquire obeys the delay of an overloaded node for this long. A longer silence could cost it its position. */
+const QUEUED_DELAY_MAX_MS = 1000;
 /** A cancelled attempt that was overdue by this much counts against a node that was silent meanwhile. */
 const HUNG_MS = 500;
 /** Warnings that are remembered. Further ones keep an interval, because each tenant may have its own. */
@@ -57,6 +59,7 @@ export interface RetryOptions {
     until: number;
     /** Makes a failed attempt start a check of all nodes, which the outage mode needs. */
     hasFallback: boolean;
+    isQueued: boolean;
   };
   /** The first attempt, if the caller has made it with `start`. */
   first?: Attempt | undefined;
@@ -142,7 +145,8 @@ export class Cluster {
       if (timedOut) call = { ...call, hasTimedOut: true };
 
       const rushed = timedOut && timeoutMs <= holdMs + ATTEMPT_MS.fair;
-      const requiredMs = error.code === OVERLOADED && "status" in reply ? (retryAfterOf(reply) ?? 0) : 0;
+      const askedMs = error.code === OVERLOADED && "status" in reply ? (retryAfterOf(reply) ?? 0) : 0;
+      const requiredMs = acquire?.isQueued ? Math.min(askedMs, QUEUED_DELAY_MAX_MS) : askedMs;
       let wantedMs = requiredMs * (1 + JITTER * Math.random()) + failures.add(url, error, rushed);
       options.onFailure?.(error);
       // The rounds of retries must end on time, so that the process can exit between them.

@@ -37,6 +37,7 @@ const QUIET_MS = 500;
 const NEXT_KEY = "next";
 const BODIES = {
   "too-many-requests": { code: "too-many-requests", retry_after_ms: 200 },
+  backlog: { code: "too-many-requests", retry_after_ms: 10_000 },
   shed: { code: "too-many-requests", retry_after_ms: 1000 },
   expired: { code: "lease-ended", state: "expired", lease: "g.1" },
   next: { id: "g.next", resource: "r", state: "held", expires_in_ms: 60_000 },

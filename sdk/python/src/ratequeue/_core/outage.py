@@ -30,6 +30,7 @@ class Call:
     ends: float
     waits: bool
     has_fallback: bool
+    is_queued: bool = False
 
     @property
     def has_met_overload(self) -> bool:

@@ -32,6 +32,8 @@ PROBE_TIME = 1.0
 """Seconds before and after the timeout of a prolonged attempt in which a response shows that its node works."""
 SHED_JITTER = 0.5
 """The most that is added at random to the delay that an overloaded node asks for, as a fraction of up to 1 s of it."""
+QUEUED_DELAY_MAX = 1.0
+"""Seconds for which a queued acquire obeys such a delay. A longer silence could cost it its position."""
 TIMEOUTS_FOR = 30.0
 """Seconds after which an acquire gives up if its attempts keep timing out at a node that works."""
 HUNG_AFTER = 0.5
@@ -180,6 +182,8 @@ def send(
         if window.roll(ended) and ended > gives_up_at:
             until = ended
         requested, is_shed = failure.retry_after or 0.0, call is not None and failure is shed
+        if call is not None and call.is_queued:
+            requested = min(requested, QUEUED_DELAY_MAX)
         if is_shed:
             window.restart(ended + requested)
             request, gives_up_at = request.without_hold or request, ended + requested + TIMEOUTS_FOR

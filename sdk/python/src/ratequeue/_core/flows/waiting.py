@@ -57,6 +57,7 @@ def await_grant(
             started = core.clock() if attempt.first is None else began
             if (hold_left := call.ends - LAST_HOLD - started) > 0:
                 hold_ms = min(hold_ms, int(hold_left * 1000))
+            call.is_queued = waiter is not None
             try:
                 lease, response = yield from _poll(core, request, attempt, call, hold_ms, budget, deadline)
                 if lease.state == "held":
