@@ -133,6 +133,14 @@ def run_blocking(sdks: Sdks) -> None:
                 signal.pthread_kill(main, signal.SIGINT)
         signal.pthread_kill(main, signal.SIGTERM)
 
+    def repeat_lost_interrupt(unraisable: Any) -> None:
+        # Python drops an interrupt that arrives during a finalizer. A user would press Ctrl-C again.
+        if unraisable.exc_type is KeyboardInterrupt:
+            signal.setitimer(signal.ITIMER_REAL, 0.5)
+        sys.__unraisablehook__(unraisable)
+
+    sys.unraisablehook = repeat_lost_interrupt
+    signal.signal(signal.SIGALRM, signal.default_int_handler)
     signal.signal(signal.SIGINT, signal.default_int_handler)
     threading.Thread(target=read_commands, daemon=True).start()
     emit(ready=True)

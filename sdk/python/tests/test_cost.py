@@ -104,6 +104,17 @@ def test_an_error_and_an_unsent_request_are_not_priced(priced, client):
     assert ([info.cost for info in seen], spent(s)) == ([0, 0], 0)
 
 
+def test_a_signal_between_the_grant_and_the_request_costs_nothing(priced, monkeypatch):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    s = priced()
+    monkeypatch.setattr("ratequeue._wrap.attempt.Exchange", interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        post(s)
+    assert (s.client.stats(s.name)["held"], spent(s)) == (0, 0)
+
+
 @pytest.mark.parametrize("load", [None, 1, 500])
 def test_cost_needs_no_prices_and_sees_the_usage_whatever_the_load(load, setup):
     s = setup()

@@ -90,8 +90,13 @@ def acquire_any(
     estimate, reserved = _load_with_maximum(client, candidates)
     granted = None if reserved is None else _acquire_if_possible(client, target, candidates, reserved, options)
     lease, load = granted or _acquire_estimate(client, target, candidates, estimate, options)
-    attempt = by_resource[lease.resource]
-    attempt.start(client._core, load, lease)
+    try:
+        attempt = by_resource[lease.resource]
+        attempt.start(client._core, load, lease)
+    except BaseException:
+        # Ctrl-C or a signal has ended a request that was not sent.
+        lease._release("unused")
+        raise
     return attempt, lease
 
 
