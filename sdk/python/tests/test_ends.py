@@ -120,7 +120,10 @@ def run_and_end(code: str, url: str, name: str, **signals: Any) -> None:
         assert process.stdout.readline() == "ready\n"
         if "signal" in signals:
             process.send_signal(signals["signal"])
-        process.wait(60)
+        try:
+            process.wait(60)
+        finally:
+            process.kill()
 
 
 DROPPED_BY_A_LATE_THREAD = """
@@ -153,6 +156,21 @@ async def main():
 loop = asyncio.new_event_loop()
 lease = loop.run_until_complete(main())
 print('ready')
+""",
+    "tasks that hold and wait in a stopped loop": """
+import asyncio, ratequeue.aio
+async def work(client):
+    async with client.acquire(name, ttl=300):
+        await asyncio.sleep(300)
+async def main():
+    client = ratequeue.aio.AsyncClient(url)
+    tasks = [asyncio.create_task(work(client)) for _ in range(3)]
+    while (await client.stats(name))['queue_depth'] < 2:
+        await asyncio.sleep(0.01)
+    return tasks
+loop = asyncio.new_event_loop()
+tasks = loop.run_until_complete(main())
+print('ready', flush=True)
 """,
     "dropped just before": f"lease = ratequeue.Client(url).acquire(name, ttl=300).open(){DROPPED_BY_A_LATE_THREAD}",
     "dropped just before, after its loop": f"""

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import functools
 import inspect
-import sys
 import threading
 import time
 import weakref
@@ -59,7 +58,7 @@ class AsyncioRunner(Runner):
 
     def __del__(self) -> None:
         # Its loop was dropped with releases still in the background.
-        if self.cleanups and not sys.is_finalizing():
+        if self.cleanups:
             with contextlib.suppress(RuntimeError):
                 in_thread(functools.partial(self.clean_up, time.monotonic() + CLEANUP_TIMEOUT))
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import heapq
 import itertools
 import queue
+import sys
 import threading
 import time
 from typing import Callable, Optional
@@ -52,7 +53,7 @@ class Timers:
         with self._lock:
             earliest = not self._heap or entry.due < self._heap[0][0]
             if self._thread is None and not self._closed:
-                thread = threading.Thread(target=self._run, name="ratequeue-timers", daemon=True)
+                thread = new_thread(self._run, "ratequeue-timers")
                 # Assigned only after start(), which can fail.
                 thread.start()
                 self._thread = thread
@@ -129,7 +130,10 @@ class Timers:
 
 
 def new_thread(run: Callback, name: str = "ratequeue-beat") -> threading.Thread:
-    """Returns a daemon thread that has not been started."""
+    """Returns a daemon thread that has not been started. Raises RuntimeError once the interpreter is finalizing."""
+    # Before Python 3.12, starting a thread at that point waits forever.
+    if sys.is_finalizing():
+        raise RuntimeError("cannot start a thread at interpreter shutdown")
     return threading.Thread(target=run, name=name, daemon=True)
 
 
