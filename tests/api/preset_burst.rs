@@ -126,6 +126,15 @@ async fn turning_the_pace_off_keeps_a_full_burst_within_its_quota() {
 }
 
 #[tokio::test]
+async fn a_put_that_turns_the_pace_off_may_add_a_full_burst() {
+    let node = InProcessNode::start().await;
+    let paced = json!({"limits": {"slots": {"kind": "concurrency", "quota": 4}}, "feedback": {"adaptive": true}});
+    node.client.put(PATH, paced).await.is(201);
+    let put = node.client.put(PATH, preset_with(&json!({"preset_burst": null}))).await;
+    assert_eq!(shape(&put.is(200).body), bucket(Some(6000)));
+}
+
+#[tokio::test]
 async fn a_preset_limit_that_becomes_a_sliding_window_gets_a_warning() {
     let node = InProcessNode::start().await;
     let client = &node.client;

@@ -232,8 +232,11 @@ impl ResourceSpec {
     pub(crate) fn check_bounds(&self, after: &Self) -> Result<(), InvalidResource> {
         let turns_off = self.feedback.adaptive && !after.feedback.adaptive;
         let is_presets = |it: &LimitSpec| matches!(it.rule, Rule::TokenBucket { quota, burst, .. } if burst == Some(quota));
-        let mut paced = after.limits.iter().filter(|(_, it)| turns_off && it.relies_on_pace());
-        let Some((name, _)) = paced.find(|(_, it)| is_presets(it)) else { return Ok(()) };
+        let was_paced = |name| self.limits.get(name).is_some_and(LimitSpec::relies_on_pace);
+        let mut kept = after.limits.iter().filter(|(name, _)| turns_off && was_paced(*name));
+        let Some((name, _)) = kept.find(|(_, it)| it.relies_on_pace() && is_presets(it)) else {
+            return Ok(());
+        };
         let allowed = "could admit twice its quota without feedback.adaptive, so give it the algorithm sliding_window, or a small burst. To allow that much, omit its burst";
         Err(InvalidResource::new(format!("limits.{name}"), allowed))
     }
