@@ -80,10 +80,13 @@ test("a mistyped budget is not saved, and prices, budgets and retention can be c
   await page.getByLabel("Input price", { exact: true }).clear();
   await expect(worker.get("/v1/resources/typo")).rejects.toThrow("resource-not-found");
 
-  // The server warns of this budget too, but each model can still add its prices.
-  await nameField(page).fill("paid/*");
+  // This budget exists, so a resource without prices gets only the server's warning.
   await page.getByLabel("Budgets to charge").fill("tenant:{lane}");
   await expect(preview(page)).toContainText(/Warning: .*prices/);
+  await expect(page.getByRole("alert")).toHaveCount(0);
+  // A template gets none, because each model can still add its prices.
+  await nameField(page).fill("paid/*");
+  await expect(preview(page)).toHaveText(/^(?!.*Warning).*Budgets: tenant:\{lane\}/);
   await button(page, "Create").click();
   await expect(page.locator("h1")).toHaveText("paid");
 

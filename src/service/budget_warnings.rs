@@ -3,7 +3,8 @@
 use std::ops::Bound;
 
 use ratequeue_limiter::{
-    BudgetEntry, Ineligible, LogTime, ResourceFilter, ResourceName, ResourceView, SPEND, State,
+    BudgetEntry, Ineligible, LogTime, ResourceFilter, ResourceName, ResourceSpec, ResourceView,
+    SPEND, State,
 };
 use ratequeue_raft::Group;
 
@@ -69,9 +70,21 @@ fn candidates(state: &State, entry: &BudgetEntry, now: LogTime) -> Vec<ResourceV
     template.into_iter().chain(resources).filter(|view| view.name.as_str() != prefix).collect()
 }
 
+/// The reason why a definition cannot use a budget, if any.
+///
+/// A template needs no prices. Its overrides give them, and its other names are meant to be rejected.
+pub fn obstacle(
+    budget: &ResourceSpec,
+    owner: &ResourceSpec,
+    is_template: bool,
+) -> Option<Ineligible> {
+    if is_template { budget.ineligible() } else { budget.ineligible_for(owner) }
+}
+
 fn ineligible(budget: &ResourceView, resource: &ResourceView) -> Option<String> {
     let itself = (budget.name == resource.name).then_some(Ineligible::Itself);
-    let why = itself.or_else(|| budget.spec.ineligible_for(&resource.spec))?;
+    let why =
+        itself.or_else(|| obstacle(&budget.spec, &resource.spec, resource.name.is_template()))?;
     Some(format!("cannot use the {}, because {why}", described(budget)))
 }
 

@@ -73,6 +73,34 @@ async fn dry_run_and_doctor_report_exactly_the_unusable_budgets() {
 }
 
 #[tokio::test]
+async fn a_template_may_leave_the_prices_to_its_overrides() {
+    let node = Node::start().await;
+    let client = &node.client;
+    let mut file = json!({
+        "templates": {
+            "tenants": {"match": "tenant:*", "spend": "9/month"},
+            "models": {"match": "m/*", "preset": "openai", "budgets": ["tenant:{lane}"]},
+        },
+        "resources": {"m/a": {"price": {"input": 2, "output": 8, "cache_read": 1}}},
+    });
+
+    let applied = run_with_stdin(client, &["resource", "apply", "-"], &file.to_string()).await;
+    assert_eq!(assert_stderr(&applied, 0, &[]), "");
+    let doctor = assert_exit(&cli(client, "doctor").await, 0);
+    assert!(!doctor.contains("cannot use"), "{doctor}");
+    let acquire = json!({"lane": "a", "load": {"input": 1, "output": 1}});
+    assert_eq!(client.post("/v1/resources/m%2Fa/acquire", acquire.clone()).await.status, 200);
+    let unpriced = client.post("/v1/resources/m%2Fb/acquire", acquire).await;
+    unpriced.problem(422, "invalid-resource").assert_detail(&["no prices"]);
+
+    // An override without prices is still a mistake.
+    file["resources"]["m/b"] = json!({"preset": "openai", "rpm": 9});
+    let report = dry_run(client, &file).await;
+    assert!(report.contains("of the resource m/b cannot use"), "{report}");
+    assert!(!report.contains("of the template"), "{report}");
+}
+
+#[tokio::test]
 async fn a_dry_run_reports_only_what_its_files_affect() {
     let node = Node::start().await;
     let existing = json!({

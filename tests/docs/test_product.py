@@ -40,10 +40,16 @@ def test_the_product_runs(binary: Path, tmp_path: Path) -> None:
         for model, error, caller in [
             (CLAUDE, "lane", {"metadata": {"user": "bob"}}),
             (CLAUDE, "user", {"lane": "acme"}),
-            ("openai/gpt-5", "openai/gpt-5", {"lane": "acme", "metadata": {"user": "bob"}}),
+            ("openai/gpt-5", "no prices", {"lane": "acme", "metadata": {"user": "bob"}}),
         ]:
             with pytest.raises(ratequeue.ConfigurationError, match=error):
                 client.acquire(model, load={"input": 1}, **caller).open()
+
+        # A model that is added with only its prices has the same budgets.
+        client.resources.put("openai/o3", {"prices": client.resources.get("openai/gpt-4o")["prices"]})
+        with pytest.raises(ratequeue.ConfigurationError, match="lane"):
+            client.acquire("openai/o3", load={"input": 1}).open()
+        client.resources.delete("openai/o3")
 
         # The webhook's change, for a tenant without any spend. The plan outlasts the file, and has its own notice.
         client.resources.patch("tenant:initech", {"plan": "pro"})

@@ -73,7 +73,7 @@ async function budgetExists(entry: string, owner: Resource, signal: AbortSignal)
 
 /**
  * Returns a budget that the change adds, but that does not exist. The server only warns of that, so that files
- * apply in any order. It also warns of budgets that exist, such as those of a template without prices. It
+ * apply in any order. It also warns of budgets that exist, such as those of a resource without prices. It
  * does not warn of `tenant{lane}` while there is an override such as `tenant:acme`.
  */
 async function missingBudget(result: Resource, base: Resource | undefined, signal: AbortSignal) {

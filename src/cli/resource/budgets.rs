@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::inventory::{Defined, Definitions};
 use crate::config::GLOBAL;
+use crate::service::budget_warnings;
 
 /// Maximum number of reported budgets.
 const WARNINGS_MAX: usize = 20;
@@ -30,7 +31,8 @@ impl Definitions {
             for (entry, is_shadow) in entries {
                 // Thousands of resources may share an entry that leads to thousands of overrides.
                 let wants_all = is_wanted(&owner.key);
-                let alike = (entry, &owner.placement, owner.spec.prices.is_empty(), wants_all);
+                let lacks_prices = owner.spec.prices.is_empty() && !owner.is_template();
+                let alike = (entry, &owner.placement, lacks_prices, wants_all);
                 let (is_missing, unusable) = &*found.entry(alike).or_insert_with(|| {
                     let mut all = self.candidates(entry);
                     let is_missing = wants_all && all.is_empty();
@@ -74,7 +76,7 @@ fn obstacle(owner: &Defined, budget: &Defined) -> Option<String> {
     } else if budget.key == owner.key {
         Ineligible::Itself.to_string()
     } else {
-        budget.spec.ineligible_for(&owner.spec)?.to_string()
+        budget_warnings::obstacle(&budget.spec, &owner.spec, owner.is_template())?.to_string()
     };
     Some(format!("cannot use the {}, because {why}", budget.label()))
 }
