@@ -81,8 +81,8 @@ pub async fn save(
     let mut source = Source::new(&polled, leader, region);
     let (why, advice) = match save_to(&mut source, to).await {
         Ok(path) => return Ok(path),
-        // A region that has yet to join has served nothing.
         Err(Unsaved::Read(_)) if *to == Destination::Automatic && source.is_joining => {
+            note(&format!("region {region} has yet to join, so it has no usage to save"));
             return Ok(None);
         }
         Err(Unsaved::Read(why)) => {
