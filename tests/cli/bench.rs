@@ -2,8 +2,11 @@
 
 use std::process::Stdio;
 
+use axum::Router;
+use axum::http::header;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::net::TcpListener;
 
 use super::{assert_exit, assert_stderr, run_cli};
 use crate::harness::{Node, ratequeue_command, run};
@@ -68,6 +71,20 @@ async fn timed_measures_the_null_server_as_a_baseline() {
     let report = parse_report(&assert_exit(&run(&args, &[]).await, 0));
     let calls = report["calls"].as_u64().unwrap();
     assert!((100..=151).contains(&calls), "expected 500 requests per second for 0.3 s: {report}");
+}
+
+/// A real node closes connections only while it is busy, so this server closes all of them.
+#[tokio::test]
+async fn reconnects_after_a_response_that_closes_its_connection() {
+    let respond = async || ([(header::CONNECTION, "close")], r#"{"id":"a"}"#);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, Router::new().fallback(respond)).into_future());
+
+    let flags = ["--json", "--call=release", "--resource=r", "--rate=200", "--time=1s"];
+    let args = [&["bench", "load", "--connections=1", "--warm-up=0", "--url", &url], &flags[..]];
+    let report = parse_report(&assert_exit(&run(&args.concat(), &[]).await, 0));
+    assert!(report["calls"].as_u64().unwrap() > 1, "{report}");
 }
 
 #[tokio::test]

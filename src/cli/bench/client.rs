@@ -41,6 +41,12 @@ pub struct Target {
 }
 
 impl Target {
+    async fn tcp(&self) -> io::Result<TcpStream> {
+        let stream = TcpStream::connect(&self.address).await?;
+        stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+
     /// Performs the TLS handshake, if the target uses TLS.
     async fn secure(&self, tcp: TcpStream) -> io::Result<http::Stream> {
         let Some(tls) = &self.tls else { return Ok(Either::Left(tcp)) };
@@ -84,8 +90,7 @@ impl BenchClient {
     }
 
     async fn connect(call: Call, target: &Target) -> io::Result<Self> {
-        let stream = TcpStream::connect(&target.address).await?;
-        stream.set_nodelay(true)?;
+        let stream = target.tcp().await?;
         match call {
             Call::Redis | Call::RedisWait => {
                 let connection = redis::Connection::new(stream, call == Call::RedisWait).await?;
@@ -143,7 +148,17 @@ impl BenchClient {
 }
 
 impl RateQueue {
+    /// A busy node closes some connections after their first response.
+    async fn reconnect_if_closed(&mut self) -> io::Result<()> {
+        if self.connection.is_closed {
+            let stream = self.target.secure(self.target.tcp().await?).await?;
+            self.connection = http::Connection::new(stream);
+        }
+        Ok(())
+    }
+
     async fn acquire(&mut self) -> io::Result<()> {
+        self.reconnect_if_closed().await?;
         if let Some(mut key) = self.key_at.and_then(|at| self.acquire.get_mut(at..)) {
             write!(key, "{:0KEY_DIGITS$x}", rand::random::<u128>())?;
         }
@@ -166,6 +181,7 @@ impl RateQueue {
 
     async fn release(&mut self) -> io::Result<()> {
         let Some(lease) = self.held.take() else { return Ok(()) };
+        self.reconnect_if_closed().await?;
         let path = format!("/v1/leases/{lease}/release");
         let mut release = ReleaseRequest::default();
         release.used = Some(Load::One(1));

@@ -2,6 +2,7 @@
 //! it measures.
 
 use std::io;
+use std::ops::Range;
 
 use ratequeue_tls::TlsStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,6 +19,15 @@ pub type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 pub struct Connection {
     stream: Stream,
     response: Vec<u8>,
+    /// The last response had `Connection: close`.
+    pub is_closed: bool,
+}
+
+#[derive(Debug, PartialEq)]
+struct Head {
+    status: u16,
+    body: Range<usize>,
+    closes: bool,
 }
 
 /// Encodes a request. `headers` consists of complete lines.
@@ -32,7 +42,7 @@ pub fn request(path: &str, host: &str, headers: &str, body: &str) -> Vec<u8> {
 
 impl Connection {
     pub fn new(stream: Stream) -> Self {
-        Self { stream, response: Vec::new() }
+        Self { stream, response: Vec::new(), is_closed: false }
     }
 
     /// Sends a request, and returns the status and body of the response.
@@ -44,9 +54,10 @@ impl Connection {
             if self.stream.read_buf(&mut self.response).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            if let Some((status, body)) = head(&self.response)?
+            if let Some(Head { status, body, closes }) = head(&self.response)?
                 && self.response.len() >= body.end
             {
+                self.is_closed = closes;
                 return Ok((status, self.response.get(body).unwrap_or_default()));
             }
             if self.response.len() > RESPONSE_BYTES_MAX {
@@ -56,19 +67,24 @@ impl Connection {
     }
 }
 
-/// Returns the status and the range of the body, or `None` while the headers are incomplete.
-fn head(bytes: &[u8]) -> io::Result<Option<(u16, std::ops::Range<usize>)>> {
+/// Returns `None` while the headers are incomplete.
+fn head(bytes: &[u8]) -> io::Result<Option<Head>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let httparse::Status::Complete(start) = response.parse(bytes).map_err(io::Error::other)? else {
         return Ok(None);
     };
-    let length =
-        response.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length"));
-    let length =
-        length.and_then(|header| std::str::from_utf8(header.value).ok()?.parse::<usize>().ok());
+    let value = |name| {
+        let header = response.headers.iter().find(|it| it.name.eq_ignore_ascii_case(name))?;
+        std::str::from_utf8(header.value).ok()
+    };
+    let length = value("content-length").and_then(|text| text.parse::<usize>().ok());
     let length = length.ok_or_else(|| io::Error::other("the response has no content-length"))?;
-    Ok(Some((response.code.unwrap_or_default(), start..start.saturating_add(length))))
+    Ok(Some(Head {
+        status: response.code.unwrap_or_default(),
+        body: start..start.saturating_add(length),
+        closes: value("connection").is_some_and(|text| text.eq_ignore_ascii_case("close")),
+    }))
 }
 
 #[cfg(test)]
@@ -79,7 +95,10 @@ mod tests {
     fn parses_a_response_head_once_it_is_complete() {
         let response = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabc";
         assert_eq!(head(&response[..20]).unwrap(), None);
-        assert_eq!(head(response).unwrap(), Some((200, 38..41)));
+        assert_eq!(
+            head(response).unwrap(),
+            Some(Head { status: 200, body: 38..41, closes: false })
+        );
         assert!(head(b"HTTP/1.1 200 OK\r\n\r\n").is_err());
         assert!(head(b"SSH-2.0\r\n").is_err());
     }
