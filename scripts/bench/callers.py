@@ -137,7 +137,7 @@ def worker(caller: Caller, url: str, resource: str, **variables: str) -> Abstrac
 def create_preset(binary: Path, url: str, name: str, *flags: str) -> None:
     # This waits until the cluster serves requests.
     limits = {"rpm": {"kind": "rate", "quota": 1, "window_ms": 60_000}}
-    systems.put_resource(url, f"{name}-ready", {"limits": limits, "feedback": {"adaptive": True}})
+    systems.put_resource(url, f"{name}-ready", {"limits": limits, "placement": "global"})
     command = [
         str(binary),
         "resource",
@@ -232,7 +232,7 @@ def latency_targets(samples: Samples) -> Iterator[Target]:
 def distance_targets(binary: Path, rounds: int) -> Iterator[Target]:
     with across_regions(binary, 3, 3, DISTANCE_MS) as cluster:
         home = f"http://{cluster.nodes()[0].http}"
-        create_preset(binary, home, "regional", *HIGH_QUOTAS)
+        create_preset(binary, home, "regional", *HIGH_QUOTAS, "--placement", cluster.region_name(1))
         create_preset(binary, home, "global", *HIGH_QUOTAS, "--placement", "global")
 
         def whole_ms(caller: Caller, resource: str, variables: dict[str, str]) -> float:

@@ -58,13 +58,13 @@ def acquire(url: str) -> list[float]:
     """Acquires and releases for one period, and returns the seconds that each acquire took."""
     connection = http.client.HTTPConnection(urlsplit(url).netloc, timeout=30)
 
-    def post(path: str) -> str:
-        connection.request("POST", path)
+    def post(path: str, **body: object) -> str:
+        connection.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
         return str(json.load(connection.getresponse())["id"])
 
     times, end = [], time.monotonic() + PERIOD_S
     while (start := time.monotonic()) < end:
-        lease = post("/v1/resources/model/acquire")
+        lease = post("/v1/resources/model/acquire", lane="caller", load=1)
         times.append(time.monotonic() - start)
         post(f"/v1/leases/{lease}/release")
         time.sleep(ACQUIRE_INTERVAL_S)
