@@ -171,6 +171,23 @@ def _(run: Run) -> None:
     late_after_recharges(run, recharges=1)
 
 
+def repeated_after_delivery(run: Run, is_deferred: bool = True) -> None:
+    """A client repeats an acquire whose grant it has received. An earlier grant is delivered in its place."""
+    limit = {"kind": "rate", "algorithm": "sliding_window", "quota": 1, "window_ms": 1_500, "cost": "one"}
+    hand = Hand(run, {"rpm": limit})
+    hand.acquire(10, 2_520, "a", hand.shown("a", 1_000_001, 58_000) | {"granted_ago_ms": 0})
+    hand.acquire(2_000, 2_010, "b", hand.shown("b", 1_000_002, 60_000) | {"granted_ago_ms": 0})
+    hand.acquire(2_500, 4_100, "b", hand.shown("b", 1_000_002, 59_000) | {"granted_ago_ms": 0})
+    steps = [("a", _granted("a", 1)), ("a", {"decision": "deferred", "units": {"rpm": 1}}), ("b", _granted("b", 2))]
+    steps += [("b", {"decision": "deferred", "units": {"rpm": 1}}), ("a", {"decision": "recharged"})] * is_deferred
+    _append(run, *(decision | {"resource": "by-hand", "lease": f"eu.hand-{name}"} for name, decision in steps))
+
+
+@plant("delivery", "a late grant beside one that was repeated, but not refunded")
+def _(run: Run) -> None:
+    repeated_after_delivery(run, is_deferred=False)
+
+
 @plant("refused", "a lease of a key that was refused")
 def _(run: Run) -> None:
     Hand(run, SLOT).acquire(10, 20, "a", {"code": "no-quorum", "status": 503}, "refused")

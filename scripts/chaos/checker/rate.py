@@ -71,7 +71,7 @@ def delivery(world: World, merged: Merged) -> Check:
         if call is None:
             continue
         # A read that does not wait reports the lease as it is.
-        if call.age_ms is None or not (call.do == "acquire" or call.do == "look" and call.span_ms):
+        if call.age_ms is None or not _delivers(call):
             result.skipped += 1
             continue
         first.setdefault(lease.resource or "", []).append((lease, call))
@@ -81,16 +81,31 @@ def delivery(world: World, merged: Merged) -> Check:
     # The server delivers these however late they are, so they count from the charge that they report.
     ages = {lease.id: (call.age_ms + 1) * MS for pairs in first.values() for lease, call in pairs
             if recharges[lease.id] >= _RECHARGES_MAX or _hides_recharges(merged, lease, call)}
+    # A late repetition tells the server that the first response was lost, so its deferral refunds that delivery.
+    repeated = {lease.id: min(repeats) for pairs in first.values() for lease, call in pairs
+                if (repeats := [each.at for each in lease.calls if _delivers(each) and each.until > call.until])
+                and _may_be_deferred(merged, lease)}
     for resource, limit, rule, bound in _sliding(world):
         is_global = any(lease.group == "global" for lease, _ in first.get(resource, ()))
         late = max(_GLOBAL_LATE_MS if is_global else _LATE_MS, rule.window_ms // _LATE_PARTS_OF_WINDOW) * MS
         grants = [replace(_grant(lease, limit, rule), until=int(call.until),
                           since=int(max(lease.asked, world.margin.made_since(call) - max(late, ages.get(lease.id, 0)))))
                   for lease, call in first.get(resource, ())]
+        grants = [replace(grant, back=grant.units, back_at=min(grant.back_at, repeated[grant.lease.id]))
+                  if grant.lease.id in repeated else grant for grant in grants]
         result.looked += len(grants)
         grants = sorted((grant for grant in grants if grant.units > 0), key=lambda grant: grant.until)
         (_window if rule.algorithm == "sliding_window" else _bucket)(result, f"{resource} {limit}", rule, bound, grants)
     return result
+
+
+def _delivers(call: Call) -> bool:
+    return call.do == "acquire" or call.do == "look" and bool(call.span_ms)
+
+
+def _may_be_deferred(merged: Merged, lease: Lease) -> bool:
+    group = merged.groups.get(lease.group)
+    return group is None or lease.id in group.deferred or group.has_gap_in(lease.id)
 
 
 def _hides_recharges(merged: Merged, lease: Lease, call: Call) -> bool:

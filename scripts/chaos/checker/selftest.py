@@ -86,6 +86,7 @@ def check_harmless(folder: Path, clean: Run) -> None:
         "the weaker guarantees of fast grants": fast_plants.allowed,
         "a deferral in a gap of the dumps": log_plants.read_across_a_gap,
         "a late grant after the last recharge": log_plants.late_after_recharges,
+        "a delivery that its repetition refunds": log_plants.repeated_after_delivery,
         "a waiter for slots that a block reserves": fast_plants.waits_beside_a_block,
         "unused capacity after a write-off": fast_plants.underused,
         **TWINS,
