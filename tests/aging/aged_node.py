@@ -82,10 +82,10 @@ class AgedNode:
         lines = (line.rpartition(" ") for line in self.api.ok("GET", "/metrics").splitlines() if line[0] != "#")
         return {series: float(value) for series, _, value in lines}
 
-    def checkpoint(self) -> dict[str, float]:
+    def checkpoint(self, timeout_s: float = TIMEOUT_S) -> dict[str, float]:
         """Lets the next checkpoint become due, and returns the metrics once it has all decisions so far."""
         applied = self.api.ok("GET", "/v1/cluster")["groups"]["local"]["applied_index"]
-        deadline = time.monotonic() + TIMEOUT_S
+        deadline = time.monotonic() + timeout_s
         self.skip(CHECKPOINT_INTERVAL)
         for delay_s in _backoff():
             time.sleep(delay_s)

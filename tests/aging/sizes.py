@@ -15,6 +15,8 @@ from aged_node import MIB, AgedNode, disk_bytes
 from population import define, use_once
 
 MONTHS = 16
+# A checkpoint of over a million rows can take more than a minute on a busy machine.
+CHECKPOINT_TIMEOUT_S = 400
 
 
 def measure(node: AgedNode, tenants: int) -> None:
@@ -22,9 +24,9 @@ def measure(node: AgedNode, tenants: int) -> None:
     peaks = [0, 0, 0]
     for _ in range(MONTHS):
         node.skip((node.now() + timedelta(days=31)).replace(day=10, hour=2) - node.now())
-        node.checkpoint()
+        node.checkpoint(CHECKPOINT_TIMEOUT_S)
         use_once(node.api, tenants)
-        rows = node.checkpoint()['ratequeue_usage_monthly_rows{group="local"}']
+        rows = node.checkpoint(CHECKPOINT_TIMEOUT_S)['ratequeue_usage_monthly_rows{group="local"}']
         sizes = node.memory_bytes(), disk_bytes(node.data / "state"), disk_bytes(node.data)
         peaks = [max(peak, size // MIB) for peak, size in zip(peaks, sizes, strict=True)]
     print(f"{tenants} tenants, {rows:.0f} monthly rows. Peak MiB of memory, state/ and the data directory: {peaks}")

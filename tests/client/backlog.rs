@@ -14,7 +14,7 @@ const WAITERS: u64 = 2_000;
 const MEASURED: Duration = Duration::from_secs(17);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_a_backlog_keeps_its_order_with_few_requests_and_drains_promptly() {
+async fn timed_a_backlog_keeps_its_order_with_few_requests_and_drains_promptly() {
     let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;
     let holder = node.client.granted("r", json!({"ttl_ms": 600_000})).await.id();

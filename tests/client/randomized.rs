@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 use ratequeue_api::client::{Client, ClientError, Report};
 use serde_json::{Value, json};
 
-use super::rules::{Fake, run_acquire};
+use super::rules::{Fake, run_acquire, run_rows};
 
 /// Rows per test. They all run concurrently, and each uses up to ten file descriptors.
 const ROWS: u64 = 80;
@@ -96,8 +96,7 @@ async fn check_acquire(seed: u64) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_acquire_reports_its_true_outcome_for_random_responses() {
-    let rows = (0..ROWS).map(|seed| tokio::spawn(check_acquire(seed)));
-    let outcomes = futures::future::try_join_all(rows).await.unwrap();
+    let outcomes = run_rows((0..ROWS).map(check_acquire)).await;
     assert_eq!(outcomes.iter().collect::<BTreeSet<_>>().len(), 4, "every outcome must occur");
 }
 
@@ -134,7 +133,6 @@ async fn check_release(seed: u64) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_reports_its_true_outcome_for_random_responses() {
-    let rows = (0..ROWS).map(|seed| tokio::spawn(check_release(seed)));
-    let is_unknown = futures::future::try_join_all(rows).await.unwrap();
+    let is_unknown = run_rows((0..ROWS).map(check_release)).await;
     assert!(is_unknown.contains(&true) && is_unknown.contains(&false), "every outcome must occur");
 }

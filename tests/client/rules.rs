@@ -285,17 +285,27 @@ async fn check(row: Value) -> Option<String> {
         .map(|(name, expected)| format!("{}: {name} is not {expected} in {actual:?}", row["name"]))
 }
 
+/// Runs the rows concurrently, and returns their results. They start one after another, because
+/// setting up all of them at once can outlast the short wait of the first.
+pub async fn run_rows<T: Send + 'static>(
+    rows: impl Iterator<Item: Future<Output = T> + Send + 'static>,
+) -> Vec<T> {
+    let mut running = Vec::new();
+    for row in rows {
+        running.push(tokio::spawn(row));
+        tokio::time::sleep(Duration::from_millis(25)).await;
+    }
+    futures::future::try_join_all(running).await.unwrap()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follows_the_shared_retry_rules() {
     let rows = conformance("rules.json");
     assert!(rows.len() >= 60);
     let start = Instant::now();
-    let rows: Vec<_> = rows.into_iter().map(|row| tokio::spawn(check(row))).collect();
+    let results = run_rows(rows.into_iter().map(check)).await;
 
-    let mut mismatches = Vec::new();
-    for row in rows {
-        mismatches.extend(row.await.unwrap());
-    }
+    let mismatches: Vec<_> = results.into_iter().flatten().collect();
     assert!(
         mismatches.is_empty(),
         "{} rules are broken after {:?}: {mismatches:#?}",

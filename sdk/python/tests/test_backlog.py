@@ -23,6 +23,7 @@ from ratequeue._core.flows.grants import Attempt
 from ratequeue._core.polls import PollSlots, Waiter
 from ratequeue._core.wire import NoResponse
 from ratequeue._runtime import batch
+from ratequeue._runtime.threads import ThreadRunner
 from ratequeue.aio import AsyncClient
 
 QUEUE = {"max_wait_ms": 600_000}
@@ -121,19 +122,32 @@ def test_few_threads_have_a_request_in_flight(ratequeue_node, make, client, monk
     monkeypatch.setattr(polls, "SLOTS", PollSlots(lambda: 1024))
     monkeypatch.setattr(descriptors, "_limit", lambda: 65_536)
     name, waiters = make(slots=1, queue=QUEUE), 200
-    together = threading.Barrier(waiters)
+    together, exchange = threading.Barrier(waiters), ThreadRunner._exchange
+    in_flight, counts = set(), []
+
+    def count_acquires(runner, send):
+        if send.call is not None and not send.request.hold:
+            in_flight.add(threading.get_ident())
+            counts.append(len(in_flight))
+            # Like a slow node, so that the requests overlap.
+            time.sleep(0.1)
+        try:
+            return exchange(runner, send)
+        finally:
+            in_flight.discard(threading.get_ident())
 
     def work(other):
         together.wait()
         with other.acquire(name):
             pass
 
-    with Relay(ratequeue_node.url) as relay, ratequeue.Client(relay.url) as other, ThreadPoolExecutor(waiters) as pool:
-        with client.acquire(name):
+    with ratequeue.Client(ratequeue_node.url) as other, ThreadPoolExecutor(waiters) as pool:
+        with client.acquire(name), monkeypatch.context() as counting:
+            counting.setattr(ThreadRunner, "_exchange", count_acquires)
             results = [pool.submit(work, other) for _ in range(waiters)]
             eventually("all are queued", lambda: polls.SLOTS.active + polls.SLOTS.parked == waiters)
-            assert polls.SLOTS.active == 64
-            assert relay.connections <= 128
+            eventually("64 have a long poll", lambda: polls.SLOTS.active == 64)
+            assert 1 < max(counts) <= 64
         assert [result.result() for result in results] == [None] * waiters
 
 

@@ -88,6 +88,11 @@ test("install fails no request", async (t) => {
 });
 
 test("a URL in the code wins over the variable", async (t) => {
-  await assert.rejects(connect(t, NOWHERE, { retryTimeoutMs: 50 }).rq.acquire("r"), Unavailable);
+  const { rq } = connect(t, NOWHERE, { retryTimeoutMs: 50 });
+  // Runs after that client has closed. The other tests expect no request, in any order.
+  t.after(() => {
+    requestsToNodes = 0;
+  });
+  await assert.rejects(rq.acquire("r"), Unavailable);
   assert.ok(requestsToNodes > 0);
 });
