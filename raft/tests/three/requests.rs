@@ -6,8 +6,10 @@
 
 use std::time::{Duration, Instant};
 
+use futures::future::{join, join_all};
 use ratequeue_limiter::{Command, LeaseId, LimitName, Reply};
 use ratequeue_raft::{Group, NodeRole, SubmitError, Woken};
+use tokio::task::unconstrained;
 
 use super::{acquire_on_leader, start_three_nodes};
 use crate::common::*;
@@ -130,17 +132,28 @@ async fn a_request_on_a_lagging_node_keeps_waiting_and_wakes_after_it_catches_up
 
 #[tokio::test]
 async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
+    // More commands than the 16,384 that fit in the leader's queue.
+    let mut commands: Vec<_> = (0..25_000).map(|n| acquire("api", &format!("r{n}"))).collect();
     let cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let leader = cluster.leader().await;
     let group = cluster.group(leader);
-    // More commands than the 16,384 that fit in the leader's queue.
-    let commands: Vec<_> = (0..25_000).map(|n| acquire("api", &format!("r{n}"))).collect();
+    let before = group.status().last_log_index;
     cluster.network.isolate(leader, cluster.followers(leader));
     let started = Instant::now();
 
-    let requests = commands.into_iter().map(|command| group.submit_local(command));
-    let responses = within_deadline("responses", futures::future::join_all(requests)).await;
+    // Queuing the flood blocks the nodes. If the leader's lease expires meanwhile, the leader
+    // proposes nothing. So one request enters the log first.
+    let first = group.submit_local(commands.pop().unwrap());
+    let flood = async {
+        let is_logged = || (group.status().last_log_index > before).then_some(());
+        eventually("the first request is in the log", is_logged).await;
+        // Tokio's cooperative budget would make collecting the responses take quadratic time.
+        unconstrained(join_all(commands.into_iter().map(|command| group.submit_local(command))))
+            .await
+    };
+    let (first, responses) = within_deadline("responses", join(first, flood)).await;
+    assert_eq!(first, Err(SubmitError::UnknownOutcome));
     let count =
         |error: SubmitError| responses.iter().filter(|response| **response == Err(error)).count();
 
@@ -151,10 +164,10 @@ async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
     );
 
     assert_eq!(unknown + no_quorum + overloaded, responses.len());
-    // The requests in the two entries in flight have an unknown outcome. The queued requests fail
-    // for lack of a quorum, and those that did not fit in the queue are rejected as overload.
+    // A second entry may be in flight. The queued requests fail for lack of a quorum, and those
+    // that did not fit in the queue are rejected as overload.
     assert!(
-        unknown > 0 && no_quorum > 10_000 && overloaded > 1_000,
+        no_quorum > 10_000 && overloaded > 1_000,
         "unknown: {unknown}, no quorum: {no_quorum}, overloaded: {overloaded}"
     );
     assert!(started.elapsed() < Duration::from_secs(5));
