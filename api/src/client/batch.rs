@@ -1,6 +1,6 @@
 //! Automatic batching of requests that start at the same time.
 //!
-//! Each request queues itself, yields to the runtime once, and flushes the queue. A lone request is
+//! Each request queues itself, yields to the runtime once, and flushes its queue. A lone request is
 //! sent as it is, and several go out as one batch. No request waits for others, yet a thousand
 //! concurrent tasks need only a few connections. The exception is the poll of a parked waiter, which
 //! [lingers](LINGER) instead of yielding.
@@ -65,14 +65,21 @@ struct Queued {
     reply: oneshot::Sender<Option<AttemptResult>>,
 }
 
+/// The requests of one key since its last flush.
+#[derive(Debug)]
+struct Queue {
+    id: u64,
+    requests: Vec<Queued>,
+}
+
 /// Batching state, shared by a client and its clones.
 #[derive(Debug, Default)]
 pub(super) struct Batcher(Mutex<Batches>);
 
 #[derive(Debug, Default)]
 struct Batches {
-    /// Requests queued since the last flush.
-    queued: HashMap<BatchKey, Vec<Queued>>,
+    queued: HashMap<BatchKey, Queue>,
+    last_queue_id: u64,
     /// Items of unanswered batches, by URL and body. The channel closes when the batch completes.
     in_flight: HashMap<(String, String), watch::Receiver<()>>,
     /// Batch routes that a URL does not offer: an old node, or a gateway with a list of paths.
@@ -84,10 +91,27 @@ impl Batcher {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take(&self, batch_key: &BatchKey) -> Vec<Queued> {
-        let batches = self.lock().queued.remove(batch_key).unwrap_or_default();
+    /// Queues a request, and returns the id of its queue.
+    fn push(&self, batch_key: BatchKey, request: Queued) -> u64 {
+        let Batches { queued, last_queue_id, .. } = &mut *self.lock();
+        let queue = queued.entry(batch_key).or_insert_with(|| {
+            *last_queue_id += 1;
+            Queue { id: *last_queue_id, requests: Vec::new() }
+        });
+        queue.requests.push(request);
+        queue.id
+    }
+
+    /// Takes a queue, unless it has been flushed. Flushing its successor early would split that batch.
+    fn take(&self, batch_key: &BatchKey, id: u64) -> Vec<Queued> {
+        let mut batches = self.lock();
+        if batches.queued.get(batch_key).is_none_or(|queue| queue.id != id) {
+            return Vec::new();
+        }
+        let requests = batches.queued.remove(batch_key).into_iter().flat_map(|it| it.requests);
+        drop(batches);
         // Skip requests whose caller has gone.
-        batches.into_iter().filter(|queued| !queued.reply.is_closed()).collect()
+        requests.filter(|queued| !queued.reply.is_closed()).collect()
     }
 }
 
@@ -117,15 +141,16 @@ impl Drop for InFlight {
     }
 }
 
-/// Flushes the queue on drop, also when the request that holds it is cancelled.
+/// Flushes a request's queue on drop, also when the request that holds it is cancelled.
 struct FlushGuard<'a> {
     client: &'a Client,
     batch_key: BatchKey,
+    queue_id: u64,
 }
 
 impl Drop for FlushGuard<'_> {
     fn drop(&mut self) {
-        let queued = self.client.batcher.take(&self.batch_key);
+        let queued = self.client.batcher.take(&self.batch_key, self.queue_id);
         for part in parts(queued) {
             if part.len() == 1 {
                 part.into_iter().for_each(|alone| drop(alone.reply.send(None)));
@@ -187,11 +212,12 @@ impl Client {
 
         let (subject, lingers, cancel) = (call.subject.clone(), call.lingers, call.cancel);
         let batch_key = BatchKey { url: url.to_owned(), path: item.path, subject, lingers, cancel };
-        // Dropped after `result`, so that a cancelled request is not sent.
-        let flush = FlushGuard { client: self, batch_key };
+        // Declared before `result`, so that it is dropped after it. A cancelled request is then not sent.
+        let flush;
         let (reply, result) = oneshot::channel();
         let queued = Queued { body: item.body.clone(), timeout, deadline: call.deadline, reply };
-        self.batcher.lock().queued.entry(flush.batch_key.clone()).or_default().push(queued);
+        let queue_id = self.batcher.push(batch_key.clone(), queued);
+        flush = FlushGuard { client: self, batch_key, queue_id };
         if lingers {
             tokio::time::sleep(LINGER).await;
         } else {
@@ -271,4 +297,63 @@ fn split(outcome: AttemptResult, count: usize) -> Vec<AttemptResult> {
         return items.iter().map(|item| response.part(item)).collect();
     }
     vec![outcome; count]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use futures::FutureExt;
+    use futures::future::LocalBoxFuture;
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    /// Returns a node that never responds, its URL and a client.
+    fn silent_node() -> (TcpListener, String, Client) {
+        let node = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", node.local_addr().unwrap());
+        let client = Client::new(&url, None, TIMEOUT).unwrap();
+        (node, url, client)
+    }
+
+    /// Starts a lingering request. It continues only when the test polls it.
+    fn queue<'a>(client: &'a Client, url: &'a str, body: u8) -> LocalBoxFuture<'a, AttemptResult> {
+        let mut request = Box::pin(async move {
+            let call = Request::new(Method::POST, "/poll", "key", Some(&body), TimeShare::Half);
+            let call = Request { lingers: true, ..call.unwrap() };
+            let item = Item::new("/batch", &body).unwrap();
+            client.exchange_batched(&call, &item, url, TIMEOUT, Instant::now()).await
+        });
+        assert!((&mut request).now_or_never().is_none());
+        request
+    }
+
+    /// This order can occur if queuing a backlog's polls takes longer than [`LINGER`].
+    #[tokio::test]
+    async fn a_request_whose_batch_was_sent_does_not_flush_the_next() {
+        let (_node, url, client) = silent_node();
+        let [mut first, mut second] = [1, 2].map(|body| queue(&client, &url, body));
+        tokio::time::sleep(2 * LINGER).await;
+        assert!((&mut first).now_or_never().is_none());
+        assert!(client.batcher.lock().queued.is_empty());
+
+        let mut late = queue(&client, &url, 3);
+        assert!((&mut second).now_or_never().is_none());
+        assert_eq!(client.batcher.lock().queued.len(), 1);
+        tokio::time::sleep(2 * LINGER).await;
+        assert!((&mut late).now_or_never().is_none());
+        assert!(client.batcher.lock().queued.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_request_flushes_only_the_others() {
+        let (_node, url, client) = silent_node();
+        let [_first, cancelled, _third] = [1, 2, 3].map(|body| queue(&client, &url, body));
+        drop(cancelled);
+
+        let sent: HashSet<_> = client.batcher.lock().in_flight.keys().cloned().collect();
+        assert_eq!(sent, ["1", "3"].map(|body| (url.clone(), body.to_owned())).into());
+    }
 }
