@@ -162,13 +162,13 @@ async def run_tenants(cluster: Cluster, urls: dict[str, str], load: Optional[rat
             cluster.kill_leader("gpt")
             killed = time.monotonic()
 
+    # By default, the SDKs give a connect only 5 s, which 200 tasks in one loop can exceed on a busy machine.
+    options = {"api_key": "mock", "timeout": 600}
     async with (
         RecordingClient(cluster.url) as client,
+        ratequeue.wrap(openai.AsyncOpenAI(base_url=urls["gpt"], **options), "{model}", client=client, load=load) as gpt,
         ratequeue.wrap(
-            openai.AsyncOpenAI(api_key="mock", base_url=urls["gpt"]), "{model}", client=client, load=load
-        ) as gpt,
-        ratequeue.wrap(
-            anthropic.AsyncAnthropic(api_key="mock", base_url=urls["claude"]), "{model}", client=client, load=load
+            anthropic.AsyncAnthropic(base_url=urls["claude"], **options), "{model}", client=client, load=load
         ) as claude,
     ):
         sdks = {"gpt": gpt, "claude": claude}
