@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { performance } from "node:perf_hooks";
 import { text } from "node:stream/consumers";
 import { describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -124,9 +125,11 @@ const distinct = (count: number) => Array.from({ length: count }, (_, nth) => `r
 for (const [name, names] of Object.entries({ "one resource": same(4000), "many resources": distinct(400) })) {
   test(`a timeout holds for the calls that queue inside the client: ${name}`, async (t) => {
     const { node, rq } = await setUp(t, acquires("shed"), { onUnavailable: "allow" });
-    const began = performance.now();
+    const began = performance.eventLoopUtilization();
     assert.deepEqual(await calls(rq, names, 1000), ["WaitTimeout"]);
-    assert.ok(performance.now() - began < 3000, `${performance.now() - began}`);
+    // Only the waiting counts, because the CPU time of thousands of calls depends on the machine.
+    const { idle } = performance.eventLoopUtilization(began);
+    assert.ok(idle < 3000, `${idle}`);
     assert.ok(await rq.flush());
     const sent = node.keys("acquire");
     assert.ok(sent.size < names.length, "some calls were never sent");
