@@ -9,6 +9,7 @@ import subprocess
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
+from typing import IO
 
 _HERE = Path(__file__).resolve().parent
 _SOURCES = _HERE / "machine"
@@ -81,16 +82,22 @@ def prepare() -> None:
 
 def run(machine: Path, seed: int, command: list[str], core: int, output: Path, still_s: float) -> Ran:
     """Runs a command under a seed on one core; it is ended when its clock stands still for so much real time."""
+    environment = {"PATH": os.environ["PATH"], "TMPDIR": str(output.parent), "PYTHONDONTWRITEBYTECODE": "1"}
+    with output.open("wb") as log:
+        return run_with(environment, machine, seed, command, core, log, still_s)
+
+
+def run_with(environment: dict[str, str], machine: Path, seed: int, command: list[str], core: int, log: IO[bytes] | None,
+             still_s: float) -> Ran:
+    """Like `run`, with these variables. Without a log, the command writes to this process's output."""
     handle, name = tempfile.mkstemp(prefix="ratequeue-machine-", dir=_SHARED)
     with os.fdopen(handle, "wb") as file:
         file.write(_HEAD.pack(_BEGINS_NS, seed, 0, 0, 0, 0, 0, 0, 0))
         file.truncate(_SIZE)
-    environment = {"PATH": os.environ["PATH"], "LD_PRELOAD": str(machine), "MACHINE": name, "TMPDIR": str(output.parent),
-                   "PYTHONHASHSEED": "0", "PYTHONDONTWRITEBYTECODE": "1"}
+    environment = environment | {"LD_PRELOAD": str(machine), "MACHINE": name, "PYTHONHASHSEED": "0"}
     try:
-        with output.open("wb") as log:
-            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment,
-                                       process_group=0, preexec_fn=lambda: _settle(core))
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment,
+                                   process_group=0, preexec_fn=lambda: _settle(core))
         is_whole = _comes_to_its_end(process, Path(name), still_s)
         process.kill()
         code = process.wait()

@@ -16,6 +16,7 @@ static uint64_t after_ms(int ms) { return ms < 0 ? NEVER : after((uint64_t)ms * 
 
 PUBLIC int epoll_pwait(int set, struct epoll_event *events, int most, int ms, const sigset_t *signals) {
   if (!takes_part()) return (int)told(SYS(SYS_epoll_pwait, set, events, most, ms, signals, 8));
+  count_poll();
   for (uint64_t until = after_ms(ms);;) {
     long found = SYS(SYS_epoll_pwait, set, events, most, 0, NULL, 8);
     if (found || machine->now >= until) return (int)told(found);

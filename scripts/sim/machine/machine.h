@@ -107,6 +107,7 @@ typedef struct {
 #define PUBLIC __attribute__((visibility("default")))
 
 extern Machine *machine;
+extern const char *machine_file;
 extern int me;            /* this process */
 extern __thread int self; /* this thread; none before it takes part, and after */
 extern File file_of[FILES];
@@ -134,6 +135,7 @@ void wait_for_turn(void);
 void pass(void);
 void pass_for_good(void);
 void perhaps_pass(void);
+void count_poll(void);
 int block(uint64_t address, int polls, uint64_t until);
 void sleep_until(uint64_t until);
 int wake(int process, uint64_t address, int count);

@@ -50,7 +50,7 @@ Connection *of_file(int file) { return file < 0 || file >= FILES ? NULL : file_o
 /* Its name in the system is that of the machine, with address and port. */
 static socklen_t name_of(const struct sockaddr_in *address, struct sockaddr_un *name) {
   *name = (struct sockaddr_un){.sun_family = AF_UNIX};
-  int size = snprintf(name->sun_path + 1, sizeof name->sun_path - 1, "%s %08x %d", getenv("MACHINE"), ntohl(address->sin_addr.s_addr),
+  int size = snprintf(name->sun_path + 1, sizeof name->sun_path - 1, "%s %08x %d", machine_file, ntohl(address->sin_addr.s_addr),
                       ntohs(address->sin_port));
   return (socklen_t)(offsetof(struct sockaddr_un, sun_path) + 1 + (size_t)size);
 }

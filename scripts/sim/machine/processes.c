@@ -6,13 +6,17 @@
 #include <fcntl.h>
 #include <linux/futex.h>
 #include <signal.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #define END_OF_PROCESS (1ULL << 62)
+
+const char *machine_file;
 
 int process_of(pid_t pid) {
   for (int p = machine->processes - 1; p >= 0; p--)
@@ -38,6 +42,7 @@ __attribute__((constructor)) static void enter(void) {
   const char *path = getenv("MACHINE");
   int file = path ? (int)SYS(SYS_open, path, O_RDWR | O_CLOEXEC, 0, 0, 0, 0) : -1;
   if (file < 0) return;
+  machine_file = strdup(path);
   machine = mmap(NULL, sizeof *machine, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
   SYS(SYS_close, file, 0, 0, 0, 0, 0);
   prepare_threads();
@@ -141,13 +146,40 @@ PUBLIC pid_t fork(void) {
 }
 PUBLIC pid_t vfork(void) { return fork(); }
 
+/* Returns a copy of a new program's environment that keeps it in the simulation, even if its parent has cleared the
+   environment or preloads another library. That library's calls then reach this one. */
+static char **simulated_environment(char *const *given) {
+  size_t count = 0, kept = 0;
+  while (given && given[count]) count++;
+  char **copy = calloc(count + 3, sizeof *copy);
+  const char *others = "";
+  for (size_t at = 0; at < count; at++)
+    if (!strncmp(given[at], "LD_PRELOAD=", 11)) others = given[at] + 11;
+    else if (strncmp(given[at], "MACHINE=", 8)) copy[kept++] = given[at];
+  Dl_info own;
+  dladdr(&machine, &own);
+  const char *added = strstr(others, own.dli_fname) ? "" : own.dli_fname;
+  if (asprintf(&copy[kept], "LD_PRELOAD=%s%s%s", others, *others && *added ? ":" : "", added) < 0 ||
+      asprintf(&copy[kept + 1], "MACHINE=%s", machine_file) < 0)
+    give_up("there is no memory");
+  return copy;
+}
+
+PUBLIC int execve(const char *path, char *const *arguments, char *const *environment) {
+  return (int)told(SYS(SYS_execve, path, arguments, machine ? simulated_environment(environment) : environment, 0, 0, 0));
+}
+
+PUBLIC int execvp(const char *program, char *const *arguments) {
+  return execvpe(program, arguments, machine ? simulated_environment(environ) : environ);
+}
+
 typedef int Spawn(pid_t *, const char *, const void *, const void *, char *const *, char *const *);
 
 static int spawn(const char *which, pid_t *pid, const char *path, const void *actions, const void *attributes, char *const *arguments,
                  char *const *environment) {
   Spawn *real = (Spawn *)dlsym(RTLD_NEXT, which);
   pid_t child;
-  int error = real(&child, path, actions, attributes, arguments, environment);
+  int error = real(&child, path, actions, attributes, arguments, machine ? simulated_environment(environment) : environment);
   if (!error && pid) *pid = child;
   if (!error && takes_part()) await_program(child);
   return error;
@@ -165,6 +197,10 @@ PUBLIC int posix_spawnp(pid_t *pid, const char *path, const void *actions, const
 PUBLIC pid_t wait4(pid_t pid, int *status, int options, struct rusage *usage) {
   int process = takes_part() ? process_of(pid) : -1;
   if (process >= 0) {
+    if (machine->process[process].alive && machine->process[process].stands_still && options & WUNTRACED) {
+      if (status) *status = W_STOPCODE(SIGSTOP);
+      return pid;
+    }
     if (machine->process[process].alive && options & WNOHANG) return 0;
     while (machine->process[process].alive) block(END_OF_PROCESS | (uint64_t)pid, 0, NEVER);
     options &= ~WNOHANG;
@@ -186,7 +222,17 @@ void take_signals(void) {
   }
 }
 
+static int kill_group(pid_t group, int number) {
+  int found = 0;
+  for (int p = 0; p < machine->processes; p++)
+    if (machine->process[p].alive && getpgid(machine->process[p].pid) == group) found = !kill(machine->process[p].pid, number);
+  return found ? 0 : (int)told(-ESRCH);
+}
+
+PUBLIC int killpg(pid_t group, int number) { return kill(-group, number); }
+
 PUBLIC int kill(pid_t pid, int number) {
+  if (takes_part() && pid < -1) return kill_group(-pid, number);
   int process = takes_part() ? process_of(pid) : -1;
   if (process < 0 || number == 0) return (int)told(SYS(SYS_kill, pid, number, 0, 0, 0, 0));
   Process *target = &machine->process[process];

@@ -13,7 +13,11 @@
 /* One time in so many, whoever could go on lets others go first. */
 #define PASSES_ONE_IN 8
 
+/* A thread that has polled this often without waiting may be spinning until another thread has run. */
+#define BUSY_POLLS_MAX 100
+
 static pthread_key_t at_end;
+static int busy_polls;
 
 static int may_run(const Thread *thread) {
   return thread->state == READY && (thread->is_wire || !machine->process[thread->process].stands_still);
@@ -63,6 +67,7 @@ void wait_for_turn(void) {
 
 /* Lets another thread run, which may be this one again. */
 void pass(void) {
+  busy_polls = 0;
   draw_next();
   while (machine->runs != self) {
     if (machine->thread[machine->runs].process == me) go_over(machine->runs), send_home();
@@ -81,6 +86,10 @@ void perhaps_pass(void) {
   if (below(PASSES_ONE_IN)) return;
   machine->thread[self].state = READY;
   pass();
+}
+
+void count_poll(void) {
+  if (++busy_polls > BUSY_POLLS_MAX) sched_yield();
 }
 
 /* Waits for a word, for descriptors, or for nothing but time. Says what woke it. */
