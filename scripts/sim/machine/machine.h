@@ -71,6 +71,7 @@ typedef struct {
   struct sockaddr_in address[2]; /* of either end */
   int16_t process[2], set[2];    /* who is there, and by which set of descriptors it waits */
   uint8_t is_full;
+  uint8_t resets[2]; /* an end with a linger time of 0 resets the connection when it closes */
 } Connection;
 
 typedef struct {

@@ -87,6 +87,8 @@ PUBLIC int socket(int domain, int type, int protocol) {
 
 PUBLIC int setsockopt(int file, int level, int option, const void *value, socklen_t size) {
   if (is_internet(file) && level != SOL_SOCKET) return 0;
+  const struct linger *linger = value;
+  if (is_internet(file) && of_file(file) && option == SO_LINGER) of_file(file)->resets[file_of[file].end] = linger->l_onoff && !linger->l_linger;
   return (int)told(SYS(SYS_setsockopt, file, level, option, value, size, 0));
 }
 
@@ -305,7 +307,7 @@ ssize_t put(int file, const struct iovec *parts, int count, int flags) {
 
   until_ready(file, POLLOUT);
   struct msghdr message = {.msg_iov = (struct iovec *)parts, .msg_iovlen = (size_t)count};
-  long sent = SYS(SYS_sendmsg, file, &message, flags, 0, 0, 0);
+  long sent = SYS(SYS_sendmsg, file, &message, flags | MSG_DONTWAIT, 0, 0, 0);
   if (of_file(file) && sent < (long)size) of_file(file)->is_full = 1;
   if (sent > 0) touch_other_end(file), perhaps_pass();
   return told(sent);
@@ -317,6 +319,7 @@ ssize_t got(int file, long result) {
     of_file(file)->is_full = 0;
     touch_other_end(file);
   }
+  if (!result && takes_part() && of_file(file) && of_file(file)->resets[!file_of[file].end]) result = -ECONNRESET;
   return told(result);
 }
 

@@ -38,6 +38,26 @@ static void go_on(int process) {
     if (machine->thread[t].process == me && t != self) machine->thread[t].state = FREE;
 }
 
+static void add_process(pid_t pid) {
+  if (machine->processes == PROCESSES) give_up("there were too many processes");
+  me = machine->processes++;
+  machine->process[me] = (Process){.pid = pid, .alive = 1, .room = UINT64_MAX};
+}
+
+/* Makes this thread the first of a new process. Returns at its first turn. */
+static void begin_process(pid_t pid) {
+  int thread = machine->process[me].first = new_thread(me, READY);
+  self = thread;
+  become_fiber();
+  if (me == 0) {
+    machine->thread[thread].state = RUNNING, machine->runs = thread;
+    return;
+  }
+  __atomic_store_n(&machine->arrived, pid, __ATOMIC_RELEASE);
+  SYS(SYS_futex, &machine->arrived, FUTEX_WAKE, 1, NULL, 0, 0);
+  wait_for_turn();
+}
+
 __attribute__((constructor)) static void enter(void) {
   const char *path = getenv("MACHINE");
   int file = path ? (int)SYS(SYS_open, path, O_RDWR | O_CLOEXEC, 0, 0, 0, 0) : -1;
@@ -49,25 +69,11 @@ __attribute__((constructor)) static void enter(void) {
 
   pid_t pid = (pid_t)SYS(SYS_getpid, 0, 0, 0, 0, 0, 0);
   int process = process_of(pid), is_new = process < 0 || !machine->process[process].alive;
-  if (is_new && machine->processes == PROCESSES) give_up("there were too many processes");
-  if (is_new) {
-    me = machine->processes++;
-    machine->process[me] = (Process){.pid = pid, .alive = 1, .room = UINT64_MAX};
-  } else go_on(process);
+  if (is_new) add_process(pid);
+  else go_on(process);
   machine->process[me].node = (int)setting("MACHINE_NODE");
   machine->process[me].ppm = setting("MACHINE_PPM");
-  if (!is_new) return;
-
-  int thread = machine->process[me].first = new_thread(me, READY);
-  self = thread;
-  become_fiber();
-  if (me == 0) {
-    machine->thread[thread].state = RUNNING, machine->runs = thread;
-    return;
-  }
-  __atomic_store_n(&machine->arrived, pid, __ATOMIC_RELEASE);
-  SYS(SYS_futex, &machine->arrived, FUTEX_WAKE, 1, NULL, 0, 0);
-  wait_for_turn();
+  if (is_new) begin_process(pid);
 }
 
 static void bury(int process) {
@@ -134,7 +140,7 @@ static void await_program(pid_t pid) {
   machine->arrived = 0;
 }
 
-PUBLIC pid_t fork(void) {
+static pid_t fork_aside(void) {
   static pid_t (*real)(void);
   if (!real) real = dlsym(RTLD_NEXT, "fork");
   int is_part = takes_part();
@@ -144,7 +150,15 @@ PUBLIC pid_t fork(void) {
   else if (pid > 0 && is_part) await_program(pid);
   return pid;
 }
-PUBLIC pid_t vfork(void) { return fork(); }
+
+/* With MACHINE_FORKS=1, the copy is a process of the simulation at once, because it may never start another program. */
+PUBLIC pid_t fork(void) {
+  int joins = takes_part() && setting("MACHINE_FORKS");
+  pid_t pid = fork_aside();
+  if (pid == 0 && joins) add_process(getpid()), begin_process(getpid());
+  return pid;
+}
+PUBLIC pid_t vfork(void) { return fork_aside(); }
 
 /* Returns a copy of a new program's environment that keeps it in the simulation, even if its parent has cleared the
    environment or preloads another library. That library's calls then reach this one. */
@@ -195,6 +209,12 @@ PUBLIC int posix_spawnp(pid_t *pid, const char *path, const void *actions, const
 }
 
 PUBLIC pid_t wait4(pid_t pid, int *status, int options, struct rusage *usage) {
+  /* A shell waits for any child. The end of a process wakes every thread that polls. */
+  while (takes_part() && pid == -1 && !(options & WNOHANG)) {
+    long ended = SYS(SYS_wait4, pid, status, options | WNOHANG, usage, 0, 0);
+    if (ended) return (pid_t)told(ended);
+    if (block(0, ANY, NEVER) == SIGNAL) return (pid_t)told(-EINTR);
+  }
   int process = takes_part() ? process_of(pid) : -1;
   if (process >= 0) {
     if (machine->process[process].alive && machine->process[process].stands_still && options & WUNTRACED) {
