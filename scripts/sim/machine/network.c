@@ -159,7 +159,10 @@ PUBLIC int connect(int file, const struct sockaddr *address, socklen_t size) {
 
 PUBLIC int accept4(int file, struct sockaddr *restrict address, socklen_t *restrict size, int flags) {
   if (!is_internet(file)) return (int)told(SYS(SYS_accept4, file, address, size, flags, 0, 0));
+  in_port_t listens_on = file_of[file].address.sin_port;
   until_ready(file, POLLIN);
+  /* Another thread has closed the listener meanwhile, and its descriptor may belong to a new one. */
+  if (file_of[file].address.sin_port != listens_on) return (int)told(-EINVAL);
   struct sockaddr_un name = {0};
   socklen_t length = sizeof name - 1;
   long result = SYS(SYS_accept4, file, &name, &length, flags, 0, 0);
