@@ -132,5 +132,8 @@ PUBLIC ssize_t readv(int file, const struct iovec *parts, int count) {
 
 PUBLIC int close(int file) {
   if (!takes_part() || file < 0 || file >= FILES) return (int)told(SYS(SYS_close, file, 0, 0, 0, 0, 0));
+  /* The reader of a pipe may be waiting for its end. */
+  struct stat stat;
+  if (!file_of[file].is_internet && SYS(SYS_fstat, file, &stat, 0, 0, 0, 0) == 0 && S_ISFIFO(stat.st_mode)) touch(ANY, ANY);
   return close_connection(file);
 }

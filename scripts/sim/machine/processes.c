@@ -113,7 +113,10 @@ void end_here(void) {
   for (;;) SYS(SYS_pause, 0, 0, 0, 0, 0, 0);
 }
 
-__attribute__((destructor)) static void at_exit(void) { leave(); }
+static void leave_last(int code __attribute__((unused)), void *argument __attribute__((unused))) { leave(); }
+
+/* The destructors of other libraries run after this one, and may wait for their threads. */
+__attribute__((destructor)) static void at_exit(void) { on_exit(leave_last, NULL); }
 
 PUBLIC void _exit(int code) {
   leave();
