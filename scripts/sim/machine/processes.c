@@ -231,6 +231,7 @@ PUBLIC pid_t wait4(pid_t pid, int *status, int options, struct rusage *usage) {
   return (pid_t)told(SYS(SYS_wait4, pid, status, options, usage, 0, 0));
 }
 PUBLIC pid_t waitpid(pid_t pid, int *status, int options) { return wait4(pid, status, options, NULL); }
+PUBLIC pid_t wait3(int *status, int options, struct rusage *usage) { return wait4(-1, status, options, usage); }
 
 /* Signals reach the first thread of a process, once it runs again. */
 void take_signals(void) {
