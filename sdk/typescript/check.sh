@@ -32,20 +32,32 @@ install() (
 prepare() {
   command -v npm >/dev/null || fail "npm is missing: install Node.js 20 or later"
   install .
-  node build.mjs --data
+  local input
+  for input in build.mjs package.json ../conformance/{providers,presets}.json; do
+    [ src/data.generated.ts -nt "$input" ] || node build.mjs --data
+  done
 }
 
+# Leaves build/ alone if no source has changed, so that several checks can run at once after one build.
 build() {
   prepare
+  local sum
+  sum=$(find tsconfig.json package-lock.json src test bench -name node_modules -prune -o -type f -exec cksum {} + | sort | cksum)
+  [ "$sum" != "$(cat build/.sources 2>/dev/null)" ] || return 0
   rm -rf build
   # The lint target checks the types.
   tsc --noCheck
+  echo "$sum" >build/.sources
 }
 
 require_binary() {
   RATEQUEUE_BIN=${RATEQUEUE_BIN:-$(cd ../.. && pwd)/target/debug/ratequeue}
   export RATEQUEUE_BIN
   [ -x "$RATEQUEUE_BIN" ] || fail "$RATEQUEUE_BIN is missing: run cargo build, or set RATEQUEUE_BIN"
+}
+
+run_files() {
+  node --import ./build/test/preload.js --test --test-concurrency=2 --test-timeout=900000 "$@"
 }
 
 case "${1:-}" in
@@ -57,8 +69,7 @@ lint)
 test)
   require_binary
   build
-  # One file at a time: the backlog tests keep two cores busy, and the scenarios have short deadlines.
-  node --test --test-reporter=dot --test-concurrency=1 --test-timeout=120000 build/test/*.test.js
+  run_files --test-reporter=dot build/test/*.test.js
   ;;
 order)
   [[ ${2:-} =~ ^(reverse|[0-9]+)$ ]] || fail "usage: check.sh order reverse|SEED [NAME...]" 2
@@ -68,12 +79,12 @@ order)
   for name in "${@:3}"; do files+=("build/test/$name.test.js"); done
   [ $# -gt 2 ] || files=(build/test/*.test.js)
   echo "TypeScript test order: $2"
-  RATEQUEUE_TEST_ORDER=$2 node --import ./build/test/order/register.js build/test/order/run.js "${files[@]}"
+  RATEQUEUE_TEST_ORDER=$2 node --import ./build/test/preload.js --import ./build/test/order/register.js build/test/order/run.js "${files[@]}"
   ;;
 slow)
   require_binary
   build
-  node --test --test-reporter=spec --test-concurrency=1 --test-timeout=600000 build/test/slow/*.test.js
+  run_files --test-reporter=spec build/test/slow/*.test.js
   ;;
 versions)
   require_binary

@@ -1,5 +1,6 @@
 /** Adaptive resources and presets without quotas, against a real node. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";

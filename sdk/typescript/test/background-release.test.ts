@@ -1,5 +1,6 @@
 /** `backgroundRelease` with committed leases, through a gateway that delays releases. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { type TestContext, test } from "node:test";

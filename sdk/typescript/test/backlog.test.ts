@@ -1,8 +1,9 @@
 /** A client's own overload is not an outage: many waiters, few sockets and a blocked event loop. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { closeSync, openSync } from "node:fs";
+import { writeSync } from "node:fs";
 import { open } from "node:fs/promises";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
@@ -241,15 +242,16 @@ test("a host name lookup that waits for a busy thread pool is not an outage", as
     onUnavailable: "allow",
     retryTimeoutMs: 1000,
   });
-  // Each reader of a pipe occupies a thread until the pipe has a writer.
+  // Each read of an empty pipe occupies a thread until it gets its byte.
   const pipe = join(scratch, "pipe");
   execFileSync("mkfifo", [pipe]);
-  const readers = Array.from({ length: Number(process.env.UV_THREADPOOL_SIZE ?? 4) }, () => open(pipe, "r"));
+  await using ends = await open(pipe, "r+");
+  const threads = Number(process.env.UV_THREADPOOL_SIZE ?? 4);
+  const reads = Array.from({ length: threads }, () => ends.read(Buffer.alloc(1)));
   const degraded = rq.acquire("named", (lease) => lease.degraded);
   await sleep(2000);
-  const writer = openSync(pipe, "w");
-  for (const reader of await Promise.all(readers)) await reader.close();
-  closeSync(writer);
+  writeSync(ends.fd, Buffer.alloc(threads));
+  await Promise.all(reads);
   assert.equal(await degraded, false);
 });
 

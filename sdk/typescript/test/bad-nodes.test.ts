@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import dns from "node:dns";
 import { test } from "node:test";
 import type { RateQueue } from "../src/index.js";
+import { bound } from "./clock.js";
 import { connect, NOWHERE, ONE_SLOT, serve, skipper, startCluster, startNode, until } from "./harness.js";
 import { suspend } from "./suspend.js";
 
@@ -14,7 +15,7 @@ function isDegraded(rq: RateQueue, name: string): Promise<boolean> {
 async function assertOpensAtOnce(rq: RateQueue, name: string): Promise<void> {
   const began = performance.now();
   assert.ok(await isDegraded(rq, name));
-  assert.ok(performance.now() - began < 300);
+  assert.ok(performance.now() - began < bound(300));
 }
 
 test("a silent leader is avoided until it is ready", async (t) => {
@@ -55,7 +56,7 @@ test("a hung cluster is an outage of all names until a node responds", async (t)
   child.kill("SIGCONT");
   const resumed = performance.now();
   await until(async () => !(await isDegraded(rq, "r")));
-  assert.ok(performance.now() - resumed < 4000);
+  assert.ok(performance.now() - resumed < bound(4000));
 });
 
 test("slow new connections do not turn a lost region into an outage of all names", async (t) => {

@@ -1,5 +1,6 @@
 /** Budgets, prices, daily usage and early rejection, with a real node and the real SDKs. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import Anthropic from "@anthropic-ai/sdk";

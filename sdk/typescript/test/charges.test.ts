@@ -1,5 +1,6 @@
 /** The loads and the charges of `rq.fetch`, with the real SDK packages and a real node. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { Readable } from "node:stream";

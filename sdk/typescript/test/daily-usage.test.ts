@@ -1,5 +1,6 @@
 /** A usage report is complete, or it throws. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type DailyUsage, IncompleteReport, type RateQueue } from "../src/index.js";

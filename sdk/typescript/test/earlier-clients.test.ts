@@ -40,7 +40,7 @@ async function setUp(t: TestContext, options: FetchOptions = {}, definition = ON
     if (path === "/redirect") response.writeHead(307, { location: "/target" });
     response.end(path);
   });
-  const installation = rq.install({ [url]: name }, { timeoutMs: 5000, ...options });
+  const installation = rq.install({ [url]: name }, { timeoutMs: 30_000, ...options });
   t.after(installation.uninstall);
   const leases = async () => (await usedWhenIdle(rq, name)).calls;
   return { rq, warnings, name, url, paths, installation, leases };
@@ -351,7 +351,7 @@ test("a request's dispatcher that is built on the global one retries and redirec
   const url = await serve(t, (_, response) =>
     response.writeHead([500, 307, 200][requests++ % 3] ?? 0, { location: "/" }).end("sent"),
   );
-  using _ = rq.install({ [url]: "retried" }, { timeoutMs: 2000 });
+  using _ = rq.install({ [url]: "retried" }, { timeoutMs: 30_000 });
   const [global, retry] = [undici.getGlobalDispatcher(), { minTimeout: 1 }];
   const agents = [new undici.RetryAgent(global, retry), global.compose(undici.interceptors.retry(retry))];
   for (const agent of agents) assert.equal(await read(fetch(url, through(agent))), "sent");

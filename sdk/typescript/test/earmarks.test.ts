@@ -1,5 +1,6 @@
 /** A cap holds in a burst, and requests wait only while running ones may use up its rest. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import type { ServerResponse } from "node:http";
 import { type TestContext, test } from "node:test";

@@ -1,5 +1,6 @@
 /** The bill of a lease after each kind of ending, with a real node behind a gateway that can fail. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { text } from "node:stream/consumers";

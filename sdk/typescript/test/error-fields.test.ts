@@ -1,5 +1,6 @@
 /** The client acts on the fields of an error. A gateway removes the text of each error that a real node sends. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { text } from "node:stream/consumers";
 import { type TestContext, test } from "node:test";

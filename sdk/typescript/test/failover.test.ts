@@ -1,14 +1,19 @@
 /** Pools with a broken deployment, credentials that belong to one origin, and models that differ. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import OpenAI, { type ClientOptions } from "openai-current";
 import { Health } from "../src/health.js";
 import type { Deployment, FetchOptions, Limit } from "../src/index.js";
 import { connect, ONE_SLOT, startNode, startProvider, until, usedWhenIdle } from "./harness.js";
-import { chat } from "./sdks.js";
 
 const [{ url }, account] = await Promise.all([startNode(), startProvider()]);
+const chat = {
+  model: "m",
+  max_tokens: 500,
+  messages: [{ role: "user" as const, content: "abcd".repeat(10) }],
+};
 const FAULTS = { hung: { end: "hang" }, 500: { status: 500 }, 401: { status: 401 } };
 const calls: Limit = { kind: "rate", quota: 1000, window_ms: 3_600_000, cost: "one" };
 const throttled = (code: string) => ({

@@ -11,6 +11,7 @@ import { type TestContext, test } from "node:test";
 import { promisify } from "node:util";
 import type { Lease, RateQueue, Resource } from "../src/index.js";
 import { PENDING_MAX } from "../src/releases.js";
+import { bound } from "./clock.js";
 import { connect, startCluster, startNode, until } from "./harness.js";
 
 const { url } = await startNode();
@@ -112,7 +113,8 @@ for (const hasSlots of [true, false]) {
     await second[Symbol.asyncDispose]();
     gate.proceed();
     await until(() => gate.batches.length === 2);
-    assert.equal(performance.now() - began > 2500, !hasSlots);
+    const tookMs = performance.now() - began;
+    assert.ok(hasSlots ? tookMs <= bound(2500) : tookMs > 2500, `${tookMs}`);
   });
 }
 

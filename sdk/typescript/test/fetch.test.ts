@@ -1,5 +1,6 @@
 /** `rq.fetch` with the real SDK packages, a real node and the mock provider. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import type { ServerResponse } from "node:http";
 import { describe, type TestContext, test } from "node:test";

@@ -1,5 +1,6 @@
 /** The application's own price of a request, and the figures that it gets back. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ConfigurationError, type Cost, NotFound, type ReleaseInfo } from "../src/index.js";

@@ -59,14 +59,6 @@ export function skipper(t: TestContext): (ms: number) => void {
   return (ms) => (skippedMs += ms);
 }
 
-let turn: Promise<unknown> = Promise.resolve();
-
-/** Spaces out concurrent tests, whose setup would otherwise block each other's timers. */
-export function stagger(): Promise<unknown> {
-  turn = turn.then(() => sleep(20));
-  return turn;
-}
-
 export function start(command: string, args: string[]): { child: ChildProcess; output: () => string } {
   const child = spawn(command, args, { stdio: ["ignore", "pipe", "pipe"] });
   children.push(child);

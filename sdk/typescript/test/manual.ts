@@ -2,10 +2,16 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { basename, join } from "node:path";
+import { pathToFileURL } from "node:url";
 import { promisify } from "node:util";
 import { BINARY, PACKAGE, startNode } from "./harness.js";
+
+// The compiler is a static binary. The simulator can wait for it, but not for a launcher that turns into it.
+const TSC: string = (
+  await import(pathToFileURL(join(PACKAGE, "node_modules/typescript/lib/getExePath.js")).href)
+).default();
 
 async function run(command: string, args: string[], env = process.env): Promise<string> {
   const result = promisify(execFile)(command, args, { cwd: PACKAGE, env, timeout: 100_000 });
@@ -24,11 +30,10 @@ function examplesOf(page: string, providerUrl: string) {
 }
 
 /** Compiles a page's programs under `--strict`, and starts an empty node for its examples. */
-export async function preparePage(page: string, providerUrl: string) {
+export async function preparePage(page: string, providerUrl: string, ...tscFlags: string[]) {
   const examples = examplesOf(page, providerUrl);
-  const directory = join(PACKAGE, "build/manual");
-  rmSync(directory, { recursive: true, force: true });
-  mkdirSync(directory);
+  const directory = mkdtempSync(join(PACKAGE, "build/manual-"));
+  process.on("exit", () => rmSync(directory, { recursive: true, force: true }));
   for (const [n, { isProgram, source }] of examples.entries()) {
     assert.doesNotMatch(source, /https?:\/\/(?!127\.0\.0\.1:)/, `${page} names a remote host`);
     if (isProgram)
@@ -36,7 +41,7 @@ export async function preparePage(page: string, providerUrl: string) {
   }
   const config = { extends: "../../tsconfig.json", compilerOptions: { outDir: "out" }, include: ["*.ts"] };
   writeFileSync(join(directory, "tsconfig.json"), JSON.stringify(config));
-  await run(join(PACKAGE, "node_modules/.bin/tsc"), ["--project", directory]);
+  await run(TSC, ["--project", directory, ...tscFlags]);
 
   const node = await startNode();
   const env = {
@@ -52,7 +57,7 @@ export async function preparePage(page: string, providerUrl: string) {
     ...example,
     run: () =>
       example.isProgram
-        ? run(process.execPath, [join(directory, `out/build/manual/${n}.js`)], env)
+        ? run(process.execPath, [join(directory, `out/build/${basename(directory)}/${n}.js`)], env)
         : run("/bin/sh", ["-ec", `ratequeue() { "$0" "$@"; }\n${example.source}`, BINARY], env),
   }));
   return { node, examples: runnable };

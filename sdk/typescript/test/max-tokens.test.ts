@@ -1,5 +1,6 @@
 /** `max_tokens` against limits whose window is above a minute. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { FetchOptions, Limit, RateQueue, Resource } from "../src/index.js";

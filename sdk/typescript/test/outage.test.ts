@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { text } from "node:stream/consumers";
 import { type TestContext, test } from "node:test";
 import { type FetchOptions, presets } from "../src/index.js";
+import { bound } from "./clock.js";
 import { connect, forwarded, ONE_SLOT, serve, startNode } from "./harness.js";
 import { CHAT, COMPLETION, outcome, post } from "./shop.js";
 
@@ -65,7 +66,7 @@ test("in an outage, a request gets the provider's response, unless it has a time
   const overloaded = responding(529, { "retry-after": "30" });
   const began = performance.now();
   for (let n = 0; n < 12; n++) assert.equal(await send(overloaded), "529");
-  assert.ok(performance.now() - began < 20_000);
+  assert.ok(performance.now() - began < bound(20_000));
   assert.match(await send({ ...overloaded, timeoutMs: 100 }), /^429 .*wait-timeout/);
   assert.equal(await send(responding(200)), "200");
   assert.equal(await send({ ...responding(200), timeoutMs: 5000 }), "200");

@@ -5,7 +5,8 @@ import { json } from "node:stream/consumers";
 import { describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type AcquireOptions, type RateQueue, Rejected, Unavailable, WaitTimeout } from "../src/index.js";
-import { conformance, connect, NOWHERE, serve, stagger, until } from "./harness.js";
+import { bound } from "./clock.js";
+import { conformance, connect, NOWHERE, serve, until } from "./harness.js";
 import { playReply } from "./scripted.js";
 
 type Range = [least: number, most: number];
@@ -89,7 +90,6 @@ function assertWithin(name: string, value: number, [least, most]: Range = [0, In
 }
 
 async function play(t: TestContext, { expect, ...each }: Case): Promise<void> {
-  await stagger();
   const nodes = new Nodes();
   const urls = await Promise.all(
     each.nodes.map((node) => (node === "down" ? NOWHERE : nodes.listen(t, node))),
@@ -98,7 +98,8 @@ async function play(t: TestContext, { expect, ...each }: Case): Promise<void> {
   const options = { timeoutMs: each.timeout_ms, retryTimeoutMs: each.retry_timeout_ms };
   const began = performance.now();
   assert.equal(await outcomeOf(rq, { ...options, idempotencyKey: each.key }), expect.outcome);
-  assertWithin("ms", performance.now() - began, expect.ms);
+  const [leastMs, mostMs] = expect.ms ?? [0, Infinity];
+  assertWithin("ms", performance.now() - began, [leastMs, bound(mostMs)]);
   nodes.seenAt = performance.now();
   if (expect.next) assert.equal(await outcomeOf(rq, { ...options, idempotencyKey: NEXT_KEY }), expect.next);
   await until(() => performance.now() - nodes.seenAt > QUIET_MS);

@@ -1,5 +1,6 @@
 /** The examples of the README and the guide. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { startProvider } from "./harness.js";

@@ -1,3 +1,4 @@
+import "./clock.js";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { connect, NOWHERE } from "./harness.js";

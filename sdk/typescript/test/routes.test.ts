@@ -1,5 +1,6 @@
 /** The choice of a request's resource and profile: functions, other addresses of a provider, and token limits. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { ConfigurationError, type Fetch, type Resource, type ResourceFunction } from "../src/index.js";

@@ -1,5 +1,6 @@
 /** Runs `sdk/conformance/rules.json` against scripted nodes on real sockets. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
@@ -8,7 +9,7 @@ import { json } from "node:stream/consumers";
 import { describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { RateQueueError, Unavailable, WaitTimeout } from "../src/index.js";
-import { conformance, connect, stagger, until } from "./harness.js";
+import { conformance, connect, until } from "./harness.js";
 import { playReply } from "./scripted.js";
 
 type Name = "a" | "b" | "c";
@@ -62,7 +63,6 @@ function outcomeOf(error: unknown): object {
 }
 
 async function play(t: TestContext, row: Row, host: string): Promise<void> {
-  await stagger();
   const nodes = new Nodes(row);
   const names = (["a", "b", "c"] as const).filter((n) => n === "a" || row[n] || row.down?.includes(n));
   const urls = await Promise.all(names.map((name) => nodes.listen(t, name, host)));

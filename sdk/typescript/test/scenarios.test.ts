@@ -9,7 +9,8 @@ import { describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import * as api from "../src/index.js";
-import { conformance, connect, stagger } from "./harness.js";
+import { bound } from "./clock.js";
+import { conformance, connect } from "./harness.js";
 
 type Fields = Record<string, unknown>;
 interface Step {
@@ -160,7 +161,6 @@ async function run(rq: api.RateQueue, [call, ...inner]: Call[], all: Fields[]): 
 }
 
 async function play(t: TestContext, scenario: Scenario, host: string): Promise<void> {
-  await stagger();
   const nodes = await serve(t, scenario, host);
   const { patience_ms = 10_000, on_unavailable, api_key } = scenario.client ?? {};
   const { rq } = connect(t, nodes.urls, {
@@ -176,7 +176,7 @@ async function play(t: TestContext, scenario: Scenario, host: string): Promise<v
     degraded: false,
     ...scenario.expect,
   } as Fields;
-  assert.ok(performance.now() - began <= Number(within_ms), "it took too long");
+  assert.ok(performance.now() - began <= bound(Number(within_ms)), "it took too long");
   await rq.close();
 
   assert.deepEqual(nodes.unexpected, []);

@@ -1,5 +1,6 @@
 /** Lanes, templates, calendar windows and pools, against a real node and the mock provider. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { describe, type TestContext, test } from "node:test";
 import OpenAI from "openai-current";

@@ -1,5 +1,6 @@
 /** Pools with several placements: `sdk/conformance/pools.json` against a real node. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { text } from "node:stream/consumers";
@@ -12,7 +13,6 @@ import {
   forwarded,
   ONE_SLOT,
   serve,
-  stagger,
   startNode,
   startProvider,
   TOKENS,
@@ -198,7 +198,6 @@ function problem(status: number, code: string): [number, string] {
 describe("a pool with two placements", { concurrency: true }, () => {
   for (const { name, steps } of cases.scenarios) {
     test(name, async (t) => {
-      await stagger();
       const isFaulty = steps.some((step) => step.cut || step.shed);
       const scenario = await new Scenario().start(t, isFaulty);
       for (const step of steps) await scenario.play(step);

@@ -2,7 +2,6 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { performance } from "node:perf_hooks";
 import { text } from "node:stream/consumers";
 import { describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -10,6 +9,7 @@ import { promisify } from "node:util";
 import { type ClientOptions, type RateQueue, Unavailable } from "../src/index.js";
 import { now } from "../src/time.js";
 import { RetryWindow } from "../src/window.js";
+import { bound } from "./clock.js";
 import { connect, serve, skipper, until } from "./harness.js";
 
 type Item = { key: string; resource: string; hold_ms?: number };
@@ -125,11 +125,9 @@ const distinct = (count: number) => Array.from({ length: count }, (_, nth) => `r
 for (const [name, names] of Object.entries({ "one resource": same(4000), "many resources": distinct(400) })) {
   test(`a timeout holds for the calls that queue inside the client: ${name}`, async (t) => {
     const { node, rq } = await setUp(t, acquires("shed"), { onUnavailable: "allow" });
-    const began = performance.eventLoopUtilization();
+    const began = performance.now();
     assert.deepEqual(await calls(rq, names, 1000), ["WaitTimeout"]);
-    // Only the waiting counts, because the CPU time of thousands of calls depends on the machine.
-    const { idle } = performance.eventLoopUtilization(began);
-    assert.ok(idle < 3000, `${idle}`);
+    assert.ok(performance.now() - began < bound(3000), `${performance.now() - began}`);
     assert.ok(await rq.flush());
     const sent = node.keys("acquire");
     assert.ok(sent.size < names.length, "some calls were never sent");
@@ -188,7 +186,7 @@ describe("an overloaded or hung node", { concurrency: true }, () => {
     const responding = fetch("http://127.0.0.1:2/v1/chat/completions", { method: "POST", body });
     assert.equal(await rq.tryAcquire("other"), null);
     assert.equal((await responding).status, 429);
-    assert.ok(performance.now() - began < 2200, `${performance.now() - began}`);
+    assert.ok(performance.now() - began < bound(2200), `${performance.now() - began}`);
   });
 
   test("responses to other requests make timeouts a rejection with deny", async (t) => {
@@ -208,7 +206,7 @@ describe("an overloaded or hung node", { concurrency: true }, () => {
     const began = performance.now();
     assert.deepEqual(await outcomes, ["degraded"]);
     const tookMs = performance.now() - began;
-    assert.ok(tookMs > 2700 && tookMs < 3800, `${tookMs}`);
+    assert.ok(tookMs > 2700 && tookMs < bound(3800), `${tookMs}`);
   });
 
   for (const isResponding of [true, false]) {

@@ -1,5 +1,6 @@
 /** `{lane}` in resource names, and the warnings about many tenants. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";

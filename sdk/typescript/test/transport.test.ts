@@ -1,5 +1,6 @@
 /** The life of the connections to a node. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { once } from "node:events";

@@ -1,5 +1,6 @@
 /** Situations in which the client must not get in its application's way. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import type { Socket } from "node:net";
 import { type TestContext, test } from "node:test";

@@ -1,5 +1,6 @@
 /** Runs `sdk/conformance/wire.json` through `rq.fetch`, over the global `fetch` and over `node-fetch`. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { Readable } from "node:stream";

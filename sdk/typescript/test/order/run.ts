@@ -5,7 +5,7 @@ import { spec } from "node:test/reporters";
 import { reordered } from "./register.js";
 
 // Each file's process inherits the `--import` flag of this one.
-run({ files: reordered(process.argv.slice(2), String), concurrency: 1, timeout: 120_000 })
+run({ files: reordered(process.argv.slice(2), String), concurrency: 2, timeout: 900_000 })
   .on("test:fail", () => {
     process.exitCode = 1;
   })

@@ -1,3 +1,4 @@
+import "../clock.js";
 import { test } from "node:test";
 import { compare, NEWEST_SDKS } from "../differential.js";
 

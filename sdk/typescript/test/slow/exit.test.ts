@@ -1,5 +1,6 @@
 /** Bills are retried for ten minutes, but must not keep a process alive for that long. */
 
+import "../clock.js";
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";

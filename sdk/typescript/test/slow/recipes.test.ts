@@ -1,5 +1,6 @@
 /** The guide's examples above their quota, and after their programs restart. */
 
+import "../clock.js";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { LoadTooLarge } from "../../src/index.js";
@@ -8,9 +9,11 @@ import { preparePage } from "../manual.js";
 
 const PAGE = "docs/clients/typescript.md";
 const provider = await startProvider();
+// The quick test of this page checks its types.
+const prepare = (providerUrl: string) => preparePage(PAGE, providerUrl, "--noCheck");
 
 test("a ceiling survives a restart of every program that calls the provider", async (t) => {
-  const { node, examples } = await preparePage(PAGE, (await provider("restart")).url);
+  const { node, examples } = await prepare((await provider("restart")).url);
   const restarted = examples.filter(({ isProgram, source }) => isProgram && source.includes("openai"));
   for (const example of [...examples, ...restarted]) await example.run();
 
@@ -21,7 +24,7 @@ test("a ceiling survives a restart of every program that calls the provider", as
 
 test("programs above the provider's quota get no 429", async () => {
   const account = await provider("saturated", { limits: { requests: 6, tokens: 90_000 } });
-  const { examples } = await preparePage(PAGE, account.url);
+  const { examples } = await prepare(account.url);
   for (const command of examples.filter(({ isProgram }) => !isProgram)) await command.run();
   const tenant = examples.find(({ source }) => source.includes('lane: "hooli"'));
   assert.ok(tenant);
