@@ -1,9 +1,11 @@
 /* Waits for descriptors; what is read and written, whatever it is. */
 #include "machine.h"
 
+#include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdarg.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/select.h>
@@ -128,6 +130,14 @@ PUBLIC ssize_t read(int file, void *bytes, size_t size) {
 PUBLIC ssize_t readv(int file, const struct iovec *parts, int count) {
   if (takes_part()) until_ready(file, POLLIN);
   return got(file, SYS(SYS_readv, file, parts, count, 0, 0, 0));
+}
+
+/* The C library refills a stream for `getc` with a read that bypasses the one above. */
+PUBLIC int __uflow(FILE *stream) {
+  static int (*real)(FILE *);
+  if (!real) real = dlsym(RTLD_NEXT, "__uflow");
+  if (takes_part()) until_ready(fileno(stream), POLLIN);
+  return real(stream);
 }
 
 PUBLIC int close(int file) {

@@ -92,6 +92,7 @@ typedef struct {
   Connection connection[CONNECTIONS];
   Process process[PROCESSES];
   Thread thread[THREADS];
+  int joins_forks; /* $MACHINE_FORKS of the first process */
 } Machine;
 
 /* What this process knows of a descriptor. */

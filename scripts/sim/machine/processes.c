@@ -73,6 +73,7 @@ __attribute__((constructor)) static void enter(void) {
   else go_on(process);
   machine->process[me].node = (int)setting("MACHINE_NODE");
   machine->process[me].ppm = setting("MACHINE_PPM");
+  if (is_new && me == 0) machine->joins_forks = (int)setting("MACHINE_FORKS");
   if (is_new) begin_process(pid);
 }
 
@@ -156,7 +157,7 @@ static pid_t fork_aside(void) {
 
 /* With MACHINE_FORKS=1, the copy is a process of the simulation at once, because it may never start another program. */
 PUBLIC pid_t fork(void) {
-  int joins = takes_part() && setting("MACHINE_FORKS");
+  int joins = takes_part() && machine->joins_forks;
   pid_t pid = fork_aside();
   if (pid == 0 && joins) add_process(getpid()), begin_process(getpid());
   return pid;
