@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
-# Checks the Python package. Without an argument, runs the first five stages.
+# Checks the Python package. Without an argument, runs the first four stages.
 #
 #   check.sh lint    formatting, lints, types and generated code; needs no server
 #   check.sh test    the quick tests; needs no privileges
 #   check.sh slow    the tests marked slow; also needs redis-server, and Node.js for pyright
-#   check.sh timed   the tests marked timed; needs an otherwise idle machine
-#   check.sh release the long tests that CI leaves out; also needs an idle machine
-#   check.sh order reverse|SEED  the quick tests in one process, in reverse or shuffled by a number
+#   check.sh nightly the long tests that CI leaves out
+#   check.sh order reverse|SEED  the quick tests in reverse, or shuffled by a number
 #   check.sh frameworks    the real SDKs and frameworks, which it installs into .venv-frameworks, and then routes;
 #                          also needs Node.js
 #   check.sh routes        the newest SDKs have no route with a model that providers.json lacks
@@ -41,30 +40,25 @@ copy_server() {
   export RATEQUEUE_BIN="$work/ratequeue"
 }
 
-# The tests mostly wait, so several run at a time. A file stays in one process, which shares its fixtures.
+# The tests that wait run on the virtual clock, in a second process. More processes would only repeat the imports.
 quick_tests() {
-  .venv/bin/python -m pytest -p no:cacheprovider -m "not slow and not timed" --numprocesses 4 --dist loadfile "$@"
+  .venv/bin/python -m pytest -p no:cacheprovider -m "not slow and not nightly" "$@"
 }
 
 slow_tests() {
-  .venv/bin/python -m pytest -p no:cacheprovider -m "slow and not timed and not release" --numprocesses 3 --dist loadgroup "$@"
+  .venv/bin/python -m pytest -p no:cacheprovider -m "slow and not nightly" "$@"
 }
 
-# Those that use much CPU time form one xdist_group, so that they do not compete with each other. The others only wait.
-timed_tests() {
-  .venv/bin/python -m pytest -p no:cacheprovider -m "timed and not release" --numprocesses 2 --dist loadgroup "$@"
+nightly_tests() {
+  .venv/bin/python -m pytest -p no:cacheprovider -m nightly "$@"
 }
 
-release_tests() {
-  .venv/bin/python -m pytest -p no:cacheprovider -m release "$@"
-}
-
-# One process, so that every file meets the state that the files before it leave behind. Files stay in one piece.
+# Every file meets the state that the files before it leave behind on the same clock. Files stay in one piece.
 reordered_tests() {
   local order=(--random-order-bucket module --random-order-seed "$1")
   [ "$1" != reverse ] || order=(--reverse)
   echo "Python test order: $1"
-  .venv/bin/python -m pytest -p no:cacheprovider -m "not slow and not timed" "${order[@]}" "${@:2}"
+  quick_tests "${order[@]}" "${@:2}"
 }
 
 framework_tests() {
@@ -95,7 +89,7 @@ differential_tests() {
 }
 
 usage() {
-  echo "usage: check.sh [lint | test | slow | timed | release | order reverse|SEED | frameworks | routes | differential] [pytest arguments]" >&2
+  echo "usage: check.sh [lint | test | slow | nightly | order reverse|SEED | frameworks | routes | differential] [pytest arguments]" >&2
   exit 2
 }
 
@@ -105,12 +99,11 @@ case $stage in
   lint) ./install.sh; lint ;;
   test) copy_server; ./install.sh; quick_tests "$@" ;;
   slow) copy_server; ./install.sh; slow_tests "$@" ;;
-  timed) copy_server; ./install.sh; timed_tests "$@" ;;
-  release) copy_server; ./install.sh; release_tests "$@" ;;
+  nightly) copy_server; ./install.sh; nightly_tests "$@" ;;
   order) [[ ${1:-} =~ ^(reverse|[0-9]+)$ ]] || usage; copy_server; ./install.sh; reordered_tests "$@" ;;
   frameworks) copy_server; ./install.sh; framework_tests "$@"; [ $# -gt 0 ] || route_tests ;;
   routes) ./install.sh; route_tests "$@" ;;
   differential) copy_server; ./install.sh; differential_tests "$@" ;;
-  all) copy_server; ./install.sh; lint; quick_tests; slow_tests; timed_tests; release_tests ;;
+  all) copy_server; ./install.sh; lint; quick_tests; slow_tests; nightly_tests ;;
   *) usage ;;
 esac

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Callable, cast
 
+import certifi
 import process_state
 import provider
 import pytest
@@ -45,6 +46,24 @@ def isolated() -> Iterator[None]:
     process_state.reset()
 
 
+@pytest.fixture(scope="session")
+def one_ca(tmp_path_factory: pytest.TempPathFactory) -> str:
+    """A file with the first certificate of certifi's bundle."""
+    first, end, _ = certifi.contents().partition("-----END CERTIFICATE-----\n")
+    path = tmp_path_factory.mktemp("ca") / "ca.pem"
+    path.write_text(first + end)
+    return str(path)
+
+
+@pytest.fixture(autouse=True)
+def small_trust_store(one_ca: str) -> Iterator[None]:
+    """Saves each new HTTP client 30 ms of parsing certificates. A test that downloads packages overrides this fixture."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("SSL_CERT_FILE", one_ca)
+        patch.setattr(certifi, "where", lambda: one_ca)
+        yield
+
+
 @pytest.fixture
 def ratequeue_node(request: pytest.FixtureRequest, shared_node: Node) -> Node:
     """The node of the whole session, or a new one for a test that is marked ``own_node``."""
@@ -72,7 +91,7 @@ def make(client: ratequeue.Client) -> Callable[..., str]:
     return make
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="session")
 def mock() -> Iterator[str]:
     """The URL of the mock provider."""
     with provider.serving() as url:

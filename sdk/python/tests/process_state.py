@@ -18,6 +18,8 @@ from ratequeue._runtime.threads import ThreadRunner
 from ratequeue._wrap import proxies, routes
 from ratequeue._wrap.install import Installation
 
+SURVIVORS_MAX = 5000
+
 
 def reset() -> None:
     """Restores the state of a new process. Anything that a test left open warns here, under that test's filters."""
@@ -33,6 +35,9 @@ def reset() -> None:
         _stop_background_requests()
         gc.collect()
     log._warned.clear()
+    # The SDKs import their parts on first use. Every later collection would visit those objects again.
+    if len(gc.get_objects()) > SURVIVORS_MAX:
+        gc.freeze()
 
 
 def _background_threads() -> list[threading.Thread]:

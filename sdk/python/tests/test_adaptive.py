@@ -43,6 +43,7 @@ def test_a_charge_on_arrival_is_kept(setup: NewSetup) -> None:
     assert s.charged()["tpm"] == s.account.counts()["charges"][0]["tokens"] == 110
 
 
+@pytest.mark.simulated
 def test_a_debit_ends_at_its_reset(client: ratequeue.Client, make: Make) -> None:
     name = make(limits=TPM)
     with client.acquire(name, 0) as lease:
@@ -62,6 +63,7 @@ def test_an_invalid_observation_is_rejected(seen: Any, client: ratequeue.Client,
         lease.feedback(observed={"tpm": seen})
 
 
+@pytest.mark.simulated
 def test_headers_do_not_make_a_fast_release_block(setup: NewSetup, ratequeue_node: Node) -> None:
     s = setup(limits={"tokens": 50_000})
     tpm: Any = {"kind": "rate", "quota": 90_000, "window_ms": 60_000}
@@ -89,6 +91,7 @@ def test_headers_do_not_make_a_fast_release_block(setup: NewSetup, ratequeue_nod
     assert last["observed"]["tpm"]["remaining"] < 50_000
 
 
+@pytest.mark.simulated
 def test_the_local_fallback_enforces_the_pace_of_an_open_quota(client: ratequeue.Client, ratequeue_node: Node) -> None:
     for name in ("open-learned", "open-unknown"):
         preset: Any = ratequeue.presets.azure()

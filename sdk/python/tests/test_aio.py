@@ -18,6 +18,7 @@ from ratequeue.testing import Node
 Make = Callable[..., str]
 
 
+@pytest.mark.simulated
 def test_a_lease_is_held_in_the_block_and_released_after_it(ratequeue_node: Node, make: Make) -> None:
     name = make(slots=1)
 
@@ -62,6 +63,7 @@ def test_cancelling_the_wait_gives_the_place_up(ratequeue_node: Node, make: Make
     asyncio.run(run())
 
 
+@pytest.mark.simulated
 def test_cancelling_in_the_block_releases(ratequeue_node: Node, make: Make) -> None:
     name = make(slots=1)
 
@@ -88,6 +90,7 @@ def test_cancelling_in_the_block_releases(ratequeue_node: Node, make: Make) -> N
     asyncio.run(run())
 
 
+@pytest.mark.simulated
 def test_a_heartbeat_outlives_the_ttl(ratequeue_node: Node, make: Make) -> None:
     name = make(slots=1)
 
@@ -100,6 +103,7 @@ def test_a_heartbeat_outlives_the_ttl(ratequeue_node: Node, make: Make) -> None:
     asyncio.run(run())
 
 
+@pytest.mark.simulated
 def test_a_lost_lease_says_so(own_node: Node) -> None:
     async def run() -> None:
         async with rq.AsyncClient(own_node.url, retry_timeout=1.5) as client:
@@ -132,7 +136,6 @@ def test_one_client_in_several_loops_leaves_nothing_open(ratequeue_node: Node, m
 
 @pytest.mark.filterwarnings("ignore:.*connect_tcp:pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.filterwarnings("ignore:.*connect_tcp:RuntimeWarning")
-@pytest.mark.slow
 def test_a_cancelled_call_leaves_no_connection_that_is_stuck(ratequeue_node: Node, make: Make) -> None:
     name = make(slots=1)
 

@@ -15,6 +15,8 @@ import ratequeue
 import ratequeue.aio
 from ratequeue._runtime import releases
 
+pytestmark = pytest.mark.simulated
+
 PRICED = {"slots": 100, "prices": {"input": 1_000_000}, "usage_days": 2}
 CHAT = {"model": "m", "messages": [{"role": "user", "content": "Hi"}], "max_tokens": 50}
 

@@ -46,7 +46,8 @@ def test_a_burst_of_tasks_stays_limited(ratequeue_node, make, caplog):
             tasks = [asyncio.create_task(client.acquire(name).open()) for _ in range(2000)]
             while (await client.stats(name))["queue_depth"] < 1995 and sum(task.done() for task in tasks) <= 5:  # noqa: ASYNC110
                 await asyncio.sleep(0.2)
-            await asyncio.sleep(0.5)
+            await asyncio.to_thread(eventually, "the grants arrive", lambda: sum(task.done() for task in tasks) >= 5)
+            await asyncio.sleep(0.5)  # No other task may finish.
             leases = [task.result() for task in tasks if task.done()]
             await client.resources.delete(name)
             await asyncio.gather(*tasks, *(lease.release() for lease in leases), return_exceptions=True)
@@ -57,6 +58,7 @@ def test_a_burst_of_tasks_stays_limited(ratequeue_node, make, caplog):
     assert "unavailable" not in caplog.text
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("kind", ["threads", "tasks"])
 def test_waiting_for_a_connection_is_not_a_failure(ratequeue_node, make, monkeypatch, kind):
     monkeypatch.setattr(descriptors, "CONNECTIONS_PER_NODE_MAX", 2)
@@ -86,6 +88,7 @@ def test_waiting_for_a_connection_is_not_a_failure(ratequeue_node, make, monkeyp
         assert not any(in_threads(relay.url) if kind == "threads" else asyncio.run(on_loop(relay.url)))
 
 
+@pytest.mark.simulated
 def test_threads_sleep_until_their_turn_and_fail_together_when_the_node_hangs(ratequeue_node, make, monkeypatch):
     name, responses, waiters, is_done, checks = make(), 35, 50, threading.Event(), []
 
@@ -118,6 +121,7 @@ def test_threads_sleep_until_their_turn_and_fail_together_when_the_node_hangs(ra
     assert len(front.seen) < waiters, "they did not each wait for their own timeout"
 
 
+@pytest.mark.simulated
 def test_few_threads_have_a_request_in_flight(ratequeue_node, make, client, monkeypatch):
     monkeypatch.setattr(polls, "SLOTS", PollSlots(lambda: 1024))
     monkeypatch.setattr(descriptors, "_limit", lambda: 65_536)
@@ -151,6 +155,7 @@ def test_few_threads_have_a_request_in_flight(ratequeue_node, make, client, monk
         assert [result.result() for result in results] == [None] * waiters
 
 
+@pytest.mark.simulated
 def test_an_extend_does_not_wait_behind_the_acquires_of_other_tasks(ratequeue_node, make, monkeypatch):
     monkeypatch.setattr(descriptors, "CONNECTIONS_PER_NODE_MAX", 2)
     # Different resources are not batched.
@@ -177,6 +182,7 @@ def test_an_extend_does_not_wait_behind_the_acquires_of_other_tasks(ratequeue_no
         asyncio.run(run())
 
 
+@pytest.mark.simulated
 def test_an_extend_does_not_wait_behind_the_acquires_of_other_threads(ratequeue_node, make, monkeypatch):
     monkeypatch.setattr(descriptors, "CONNECTIONS_PER_NODE_MAX", 2)
     name, may_continue = make(slots=10), threading.Event()
@@ -206,6 +212,7 @@ def test_an_extend_does_not_wait_behind_the_acquires_of_other_threads(ratequeue_
         assert [result.result() for result in results] == [None] * 8
 
 
+@pytest.mark.simulated
 def test_a_blocked_event_loop_is_not_an_outage(ratequeue_node, make, client):
     name = make(slots=1)
 
@@ -223,6 +230,7 @@ def test_a_blocked_event_loop_is_not_an_outage(ratequeue_node, make, client):
         assert {type(result) for result in asyncio.run(run(relay.url))} == {ratequeue.WaitTimeout}
 
 
+@pytest.mark.simulated
 @pytest.mark.usefixtures("few_slots")
 @pytest.mark.parametrize("has_batches", [True, False])
 def test_parked_threads_share_their_polls(ratequeue_node, make, client, has_batches):
@@ -254,6 +262,7 @@ def test_parked_threads_share_their_polls(ratequeue_node, make, client, has_batc
         assert len({each.result() for each in done}) == count
 
 
+@pytest.mark.simulated
 @pytest.mark.usefixtures("few_slots")
 def test_a_group_survives_its_pollers_and_reports_every_ending(ratequeue_node, make):
     name = make(slots=1, queue=QUEUE)
@@ -317,6 +326,7 @@ def test_queues_that_do_not_move_leave_slots_for_one_that_does():
     assert second.has_slot
 
 
+@pytest.mark.simulated
 def test_a_burst_after_lone_requests_is_still_batched(ratequeue_node, make):
     name = make(slots=100)
 
@@ -422,7 +432,7 @@ def test_a_waiter_that_is_dropped_for_its_silence_queues_again(silence, key, tim
         assert set(waits.values()) == {wire.DURATION_MS_MAX}
 
 
-@pytest.mark.slow
+@pytest.mark.simulated
 def test_a_backlog_survives_a_loop_that_is_blocked_until_the_server_drops_it(ratequeue_node, make, client):
     name, waiters = make(slots=1, queue=QUEUE), 400
 
@@ -444,6 +454,7 @@ def test_a_backlog_survives_a_loop_that_is_blocked_until_the_server_drops_it(rat
         asyncio.run(run(held))
 
 
+@pytest.mark.simulated
 def test_an_outage_is_logged_once_for_all_waiters(caplog):
     async def run():
         async with AsyncClient("http://127.0.0.1:1", on_unavailable="allow", retry_timeout=0.3) as client:
@@ -458,6 +469,7 @@ def test_an_outage_is_logged_once_for_all_waiters(caplog):
     assert caplog.text.count("continuing without a limit") == 1
 
 
+@pytest.mark.simulated
 def test_a_busy_executor_is_not_an_outage(ratequeue_node, make):
     name, is_done = make(), threading.Event()
 

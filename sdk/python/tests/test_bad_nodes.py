@@ -16,6 +16,7 @@ from unittest import mock
 import pytest
 from cluster import Cluster, nowhere
 from gateway import gateway
+from virtual_clock import bound
 from waiting import eventually
 
 import ratequeue
@@ -54,6 +55,7 @@ def accepting_no_connections(pid: int) -> Iterator[None]:
     resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
 
 
+@pytest.mark.simulated
 @pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="needs Linux")
 def test_a_silent_leader_is_avoided_until_it_recovers(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nodes, "SUSPECT_FOR", 0.2)
@@ -83,7 +85,7 @@ def test_a_silent_leader_is_avoided_until_it_recovers(cluster: Cluster, monkeypa
                 assert not any(use_the_leader())
                 time.sleep(0.2)
         assert [call.args[1] for call in timeouts.call_args_list].count(urls[0]) == 2, "one stall for each client"
-        eventually("both clients return", lambda: all(use_the_leader()), 5)
+        eventually("both clients return", lambda: all(use_the_leader()), bound(5))
 
 
 def test_a_suspect_node_is_the_last_resort() -> None:
@@ -96,6 +98,7 @@ def test_a_suspect_node_is_the_last_resort() -> None:
     assert known.first("r") == "b"
 
 
+@pytest.mark.simulated
 def test_a_hung_cluster_is_an_outage_of_all_names_until_a_node_responds(own_node: Node) -> None:
     with ratequeue.Client(own_node.url, on_unavailable="allow") as client:
         client.resources.put("r", RATE)
@@ -104,15 +107,17 @@ def test_a_hung_cluster_is_an_outage_of_all_names_until_a_node_responds(own_node
         assert sum(stalls(is_degraded, client, f"user:{n}") for n in range(6)) <= 2
         assert not stalls(client.limits, "r")
         own_node.resume()
-        eventually("the limit applies again", lambda: not is_degraded(client, "r"), 4)
+        eventually("the limit applies again", lambda: not is_degraded(client, "r"), bound(4))
 
 
+@pytest.mark.simulated
 def test_a_stopped_cluster_costs_one_wait_and_one_warning(caplog: pytest.LogCaptureFixture) -> None:
     client = AsyncClient([nowhere(0), nowhere(1)], on_unavailable="allow")
     assert [stalls(is_degraded, client, f"user:{n}") for n in range(3)] == [True, False, False]
     assert len(caplog.messages) == 1
 
 
+@pytest.mark.simulated
 def test_a_gateway_without_nodes_is_an_outage_also_after_a_fork() -> None:
     with gateway(nowhere(0)) as empty, ratequeue.Client(empty.url, on_unavailable="allow", retry_timeout=1) as client:
         empty.intercept = lambda seen: (502, b"")
@@ -125,6 +130,7 @@ def test_a_gateway_without_nodes_is_an_outage_also_after_a_fork() -> None:
         assert os.waitpid(child, 0)[1] == 0
 
 
+@pytest.mark.simulated
 def test_closing_does_not_wait_for_a_probe(own_node: Node) -> None:
     own_node.suspend()
     client = ratequeue.Client(own_node.url)
@@ -132,6 +138,7 @@ def test_closing_does_not_wait_for_a_probe(own_node: Node) -> None:
     assert not stalls(client.close)
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("kind", [ratequeue.Client, AsyncClient])
 def test_probes_allow_for_slow_connections(own_node: Node, kind: type[ratequeue.Client | AsyncClient]) -> None:
     with ratequeue.Client(own_node.url) as admin:
@@ -159,6 +166,7 @@ def test_probes_allow_for_slow_connections(own_node: Node, kind: type[ratequeue.
     assert known.all_unreachable_at() > now
 
 
+@pytest.mark.simulated
 def test_a_lost_region_does_not_open_local_limits(tmp_path: Path) -> None:
     with Cluster(tmp_path, {"eu": 1, "us": 1}) as cluster:
         cluster.start()

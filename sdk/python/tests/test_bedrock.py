@@ -55,6 +55,7 @@ def test_claude_is_charged_its_usage(kind, how, stream, setup):
     assert s.charged() == ONE_CALL
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("how", ["wrap", "install"])
 def test_a_queue_timeout_is_not_retried(how, setup):
     s = setup()
@@ -87,6 +88,7 @@ def test_a_pool_of_regions_fails_over(setup):
     assert west.charged() == ONE_CALL
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize(
     ("kind", "how"), [*((kind, how) for kind in KINDS for how in ("wrap", "install")), (None, "boto3")]
 )
@@ -121,6 +123,7 @@ def test_a_signature_goes_only_to_its_own_request(setup, monkeypatch):
     assert other.account.counts()["last"]["headers"]["authorization"] == "own"
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("waits", [True, False])
 def test_a_token_that_is_rejected_after_a_wait_is_fetched_again(waits, setup, monkeypatch):
     monkeypatch.setattr(signing, "STALE_AFTER", 0.2 if waits else 60)

@@ -109,6 +109,7 @@ def test_only_a_bill_without_usage_suggests_include_usage(response, is_billed, p
     assert (lease.spend > 0, "include_usage" in caplog.text) == (is_billed, is_billed)
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("wrapped", [False, True])
 def test_a_cut_stream_bills_its_cache_reads(wrapped, priced, client):
     s = priced(latency_s=2)
@@ -132,6 +133,7 @@ def test_a_cut_stream_bills_its_cache_reads(wrapped, priced, client):
     assert 2500 + 25 + 50 <= spent(s) <= 2500 + ONE_CALL
 
 
+@pytest.mark.simulated
 @each_sdk
 def test_an_sdk_raises_a_rejection_once_and_serves_other_users(sdk, priced):
     s = priced()

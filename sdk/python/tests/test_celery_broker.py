@@ -56,6 +56,7 @@ def running(command: list[str], directory: Path, **environment: str) -> Iterator
             process.kill()
 
 
+@pytest.mark.simulated
 @pytest.mark.slow
 def test_a_task_that_waits_beyond_the_visibility_timeout_runs_once(
     ratequeue_node: Node, client: ratequeue.Client, make: Make, tmp_path_factory: pytest.TempPathFactory

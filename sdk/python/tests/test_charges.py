@@ -144,6 +144,7 @@ def test_a_refused_connection_uses_no_tokens_with_requests(retries: int, setup: 
     assert s.charged() == {"requests": retries + 1, **NO_TOKENS}
 
 
+@pytest.mark.simulated
 @each_library
 def test_a_request_that_times_out_keeps_its_charge(kind: Any, setup: NewSetup) -> None:
     s = setup(latency_s=20)
@@ -180,6 +181,7 @@ def test_a_rate_limit_inside_a_stream_pauses(setup: NewSetup) -> None:
     assert s.charged() == NO_TOKENS
 
 
+@pytest.mark.simulated
 def test_the_local_fallback_is_debited_with_the_usage(setup: NewSetup) -> None:
     s = setup(script=[{"status": 200, "body": {"usage": {"input_tokens": 495, "output_tokens": 0}}}] * 3)
     fallback = ratequeue.local(1, {"tokens": hourly(1000, "input")})
@@ -227,6 +229,7 @@ def test_a_given_load_outside_generation_is_not_replaced_by_tokens(setup: NewSet
     assert s.charged() == {"images": 4}
 
 
+@pytest.mark.simulated
 def test_greetings_with_a_huge_maximum_run_at_once(setup: NewSetup) -> None:
     s = setup(latency_s=20)
     s.client.resources.put(s.name, ratequeue.presets.anthropic(itpm=60_000, otpm=30_000))

@@ -111,7 +111,7 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.slow
+@pytest.mark.simulated
 @pytest.mark.parametrize("kind", ["threads", "tasks"])
 @pytest.mark.parametrize("recovers", [True, False])
 def test_deferred_cleanups_outlive_their_loop_and_are_logged_at_exit(kind: str, recovers: bool) -> None:
@@ -140,6 +140,7 @@ def defer(client: Any, resources: list[str]) -> None:
         list(abandon(client._core, resource))
 
 
+@pytest.mark.simulated
 def test_a_stalled_resource_blocks_no_cleanup_of_another() -> None:
     with contextlib.closing(Nodes(1)) as nodes, ratequeue.Client(nodes.urls, retry_timeout=1) as client:
         nodes.stalled = {"far"}
@@ -150,6 +151,7 @@ def test_a_stalled_resource_blocks_no_cleanup_of_another() -> None:
         nodes.stalled = set()
 
 
+@pytest.mark.simulated
 def test_a_resource_has_one_batch_in_flight_and_none_is_skipped() -> None:
     with contextlib.closing(Nodes(1)) as nodes:
         nodes.modes = ["hang"]
@@ -191,6 +193,7 @@ def test_a_cleanup_beyond_the_bound_is_sent_at_once(monkeypatch: pytest.MonkeyPa
     assert played.core.deferred.has_pending(played.now)
 
 
+@pytest.mark.simulated
 def test_the_cleanups_of_many_cancelled_acquires_are_batched() -> None:
     async def cancel_all() -> None:
         async with AsyncClient(nodes.urls) as client:
@@ -208,6 +211,7 @@ def test_the_cleanups_of_many_cancelled_acquires_are_batched() -> None:
         assert nodes.requests < 20
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize(("key", "releases"), [(None, []), ("job-1", [{"used": 0}])])
 def test_a_lost_grant_needs_a_release_only_under_the_key_of_a_caller(
     ratequeue_node: Node, make: Callable[..., str], key: str | None, releases: list[dict[str, int]]
@@ -222,6 +226,7 @@ def test_a_lost_grant_needs_a_release_only_under_the_key_of_a_caller(
         assert gate.bodies("release") == releases
 
 
+@pytest.mark.simulated
 def test_a_closed_client_retries_its_cleanups_for_the_retry_timeout(caplog: pytest.LogCaptureFixture) -> None:
     with contextlib.closing(Nodes(1)) as nodes:
         nodes.modes = ["hang"]
@@ -231,6 +236,7 @@ def test_a_closed_client_retries_its_cleanups_for_the_retry_timeout(caplog: pyte
         eventually("its thread ends", lambda: not client._runners.current()._threads)
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("kind", [ThreadRunner, AsyncioRunner])
 def test_an_ending_runner_sends_the_cleanups_that_have_no_flow(kind: Any) -> None:
     async def current() -> Any:
@@ -258,6 +264,7 @@ def test_denied_cleanups_are_logged(count: int, caplog: pytest.LogCaptureFixture
     assert f"{count} failed acquires, such as one of r, were not cleaned up" in caplog.text
 
 
+@pytest.mark.simulated
 def test_a_release_outlasts_the_retry_timeout(caplog: pytest.LogCaptureFixture) -> None:
     with contextlib.closing(Nodes(1)) as nodes, ratequeue.Client(nodes.urls) as client:
         with client.acquire("r"):
@@ -279,6 +286,7 @@ for _ in range(4):
 """
 
 
+@pytest.mark.simulated
 def test_the_exit_releases_the_leases_of_all_clients_before_it_waits_for_cleanups() -> None:
     with contextlib.closing(Nodes(1)) as nodes:
         nodes.stalled = {"far"}
@@ -286,6 +294,7 @@ def test_the_exit_releases_the_leases_of_all_clients_before_it_waits_for_cleanup
         assert len(nodes.released) == 4
 
 
+@pytest.mark.simulated
 def test_the_exit_waits_for_cleanups_although_the_outbox_is_in_use() -> None:
     script = """
 import os, sys, ratequeue

@@ -20,6 +20,7 @@ from ratequeue.testing import Node
 Make = Callable[..., str]
 
 
+@pytest.mark.simulated
 def test_a_lease_is_held_in_the_block_and_released_after_it(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=1)
     with client.acquire(name, ttl=30) as lease:
@@ -64,6 +65,7 @@ def test_a_load_of_dimensions(client: ratequeue.Client, make: Make) -> None:
         pass
 
 
+@pytest.mark.simulated
 def test_waiting_in_the_queue(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=1)
     told: list[tuple[int, float]] = []
@@ -83,6 +85,7 @@ def test_waiting_in_the_queue(client: ratequeue.Client, make: Make) -> None:
     assert waited[0] >= 0.2
 
 
+@pytest.mark.simulated
 def test_refusals(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=1, queue={"max_waiting": 0})
     with client.acquire(name):
@@ -104,6 +107,7 @@ def test_refusals(client: ratequeue.Client, make: Make) -> None:
         pass
 
 
+@pytest.mark.simulated
 def test_the_wait_runs_out(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=1)
     with client.acquire(name):
@@ -121,6 +125,7 @@ def test_a_closed_client_keeps_no_connections(ratequeue_node: Node, make: Make) 
     client.close()
 
 
+@pytest.mark.simulated
 def test_a_heartbeat_outlives_the_ttl(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=1)
     with client.acquire(name, ttl=3) as lease:
@@ -130,6 +135,7 @@ def test_a_heartbeat_outlives_the_ttl(client: ratequeue.Client, make: Make) -> N
     assert client.stats(name)["held"] == 0
 
 
+@pytest.mark.simulated
 def test_trust_ends_before_the_server_gives_the_lease_to_others(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=1)
     with client.acquire(name, ttl=1) as lease:
@@ -140,6 +146,7 @@ def test_trust_ends_before_the_server_gives_the_lease_to_others(client: ratequeu
                 lease.check()
 
 
+@pytest.mark.simulated
 def test_a_lost_lease_says_so(own_node: Node) -> None:
     with ratequeue.Client(own_node.url, retry_timeout=1.5) as client:
         client.resources.put("r", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
@@ -153,6 +160,7 @@ def test_a_lost_lease_says_so(own_node: Node) -> None:
             assert lease.expires_in == 0
 
 
+@pytest.mark.simulated
 def test_a_restart_of_the_node_is_not_noticed(own_node: Node) -> None:
     with ratequeue.Client(own_node.url) as client:
         client.resources.put("r", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
@@ -175,6 +183,7 @@ def test_a_restart_of_the_node_is_not_noticed(own_node: Node) -> None:
         assert tokens[1] > tokens[0]
 
 
+@pytest.mark.simulated
 def test_an_acquire_is_for_one_block(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=5)
     asked = client.acquire(name)
@@ -310,6 +319,7 @@ def test_the_key_makes_a_repetition_the_same_lease(client: ratequeue.Client, mak
         pass
 
 
+@pytest.mark.simulated
 def test_without_a_node(own_node: Node) -> None:
     part = ratequeue.local(0.5)
     with ratequeue.Client(own_node.url, retry_timeout=1.5) as client:
@@ -343,6 +353,7 @@ def test_without_a_node(own_node: Node) -> None:
             pass
 
 
+@pytest.mark.simulated
 def test_the_shared_client_reads_the_environment(
     ratequeue_node: Node, make: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -354,6 +365,7 @@ def test_the_shared_client_reads_the_environment(
             assert other is None
 
 
+@pytest.mark.simulated
 def test_a_proxy_is_used_when_it_is_given(ratequeue_node: Node, make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
     name = make()
     monkeypatch.setenv("HTTP_PROXY", nowhere(0))
@@ -368,6 +380,7 @@ def test_a_proxy_is_used_when_it_is_given(ratequeue_node: Node, make: Make, monk
         pass
 
 
+@pytest.mark.simulated
 def test_spans(ratequeue_node: Node, make: Make) -> None:
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import SimpleSpanProcessor
@@ -395,6 +408,7 @@ def test_spans(ratequeue_node: Node, make: Make) -> None:
     provider.shutdown()
 
 
+@pytest.mark.simulated
 def test_a_lease_that_outlives_the_sweep_is_renewed(
     client: ratequeue.Client, make: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -19,10 +19,13 @@ from typing import Any, Optional
 import process_state
 import pytest
 from cluster import nowhere
+from virtual_clock import bound
 
 import ratequeue
 from ratequeue._core import effects
 from ratequeue.aio import AsyncClient
+
+pytestmark = pytest.mark.simulated
 
 SCENARIOS = json.loads((Path(__file__).parents[2] / "conformance" / "scenarios.json").read_text())
 HELD_AT_MOST = 20_000
@@ -325,7 +328,7 @@ def check(scenario: dict[str, Any], kind: str) -> None:
     within = expect.pop("within_ms", 30_000)
     for seen in all_seen:
         assert {name: getattr(seen, name) for name in expect} == expect
-    assert took <= within
+    assert took <= 1000 * bound(within / 1000)
     assert [step for step, taken in zip(fake.steps, fake.taken) if not taken] == []
     body_of_key = dict(fake.acquires)
     assert len(body_of_key) <= len(all_seen) + sum("new_key" in step for step in fake.steps)

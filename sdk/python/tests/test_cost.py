@@ -80,6 +80,7 @@ def test_the_region_of_a_stream_is_that_of_its_first_event(priced):
     assert regions == ["us", None]
 
 
+@pytest.mark.simulated
 def test_only_the_price_of_guessed_units_is_an_estimate(priced):
     s, seen = priced(latency_s=2), []
 
@@ -185,6 +186,7 @@ def test_a_callback_may_send_a_limited_request(priced):
     assert (statuses, settled(s)["requests"], spent(s)) == ([200], 2, 2 * ONE_CALL)
 
 
+@pytest.mark.simulated
 def test_there_is_no_cost_without_prices_or_a_node(setup):
     s = setup()
     info = post(s)

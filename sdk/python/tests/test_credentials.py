@@ -55,6 +55,7 @@ def test_an_empty_key_file_is_named(tmp_path: Path) -> None:
         ratequeue.Client(api_key=f"@{tmp_path / 'key'}")
 
 
+@pytest.mark.simulated
 def test_a_replaced_ca_file_is_read_again(tls_node: TlsNode, tmp_path: Path) -> None:
     ca = Path(shutil.copy(tls_node.other_ca, tmp_path))
     with ratequeue.Client(tls_node.url, ca=ca) as client:

@@ -10,13 +10,14 @@ from typing import Any, Callable
 
 import pytest
 from balancer import HOW, balancing
+from virtual_clock import bound
 from waiting import eventually
 
 import ratequeue
 from ratequeue.aio import AsyncClient
 from ratequeue.testing import Node
 
-pytestmark = [pytest.mark.timed, pytest.mark.xdist_group("waiting")]
+pytestmark = pytest.mark.simulated
 
 Make = Callable[..., str]
 # Far less than the wait: what a call that was cut took must not count as time in which no node decides.
@@ -56,7 +57,7 @@ def test_a_wait_outlives_calls_that_are_cut(client: ratequeue.Client, make: Make
         for how, balancer, thread, outcome in waits:
             thread.join(10)
             assert outcome[0] == "granted", how
-            assert 4 <= outcome[1] < 6
+            assert 4 <= outcome[1] < bound(6)
             assert balancer.cuts >= 1
             # Not a call the more than it takes: each second one that is held and one that is not, for each of both.
             assert balancer.calls <= 28
@@ -85,7 +86,7 @@ def test_the_wait_ends_in_time(client: ratequeue.Client, make: Make, ratequeue_n
         thread, outcome = wait_in_thread(balancer.url, name, 3)
         thread.join(10)
         assert isinstance(outcome[0], ratequeue.WaitTimeout)
-        assert outcome[1] < 4.5
+        assert outcome[1] < bound(4.5)
         assert client.stats(name)["queue_depth"] == 0
 
 
@@ -105,7 +106,7 @@ def test_the_same_with_asyncio(client: ratequeue.Client, make: Make, ratequeue_n
             assert client.stats(name)["queue_depth"] == 2
             cancelled.cancel()
             await asyncio.to_thread(
-                eventually, "the place is given up", lambda: client.stats(name)["queue_depth"] == 1, 1
+                eventually, "the place is given up", lambda: client.stats(name)["queue_depth"] == 1, bound(1)
             )
             await asyncio.sleep(1)
             holder.release()
@@ -134,4 +135,4 @@ def test_ctrl_c_between_cuts_gives_the_place_up(client: ratequeue.Client, make: 
         with client.acquire(name):
             with pytest.raises(KeyboardInterrupt), own.acquire(name, timeout=30):
                 pass
-            eventually("the place is given up", lambda: client.stats(name)["queue_depth"] == 0, 1)
+            eventually("the place is given up", lambda: client.stats(name)["queue_depth"] == 0, bound(1))

@@ -288,6 +288,7 @@ def test_the_queue_of_a_resource_is_sent_as_it_was_given() -> None:
     assert b"claim_ms" not in (admin.RESOURCES.put("r", {"limits": {}}, None, False, {}).body or b"")
 
 
+@pytest.mark.simulated
 def test_timers_fire_in_order_and_can_be_cancelled() -> None:
     timers, fired, done = Timers(), [], threading.Event()
     timers.call_later(0.6, lambda: fired.append("second"))

@@ -62,13 +62,13 @@ def run(kind: str, node: Node, name: str, waiters: int, descriptors: int, blocke
     assert (done.stdout.strip(), done.stderr) == (str(waiters), "")
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("kind", PROGRAMS)
 def test_all_waiters_finish(ratequeue_node: Node, make: Callable[..., str], kind: str) -> None:
     run(kind, ratequeue_node, make(slots=10), waiters=100, descriptors=64, blocked_for=0.2)
 
 
-@pytest.mark.timed
-@pytest.mark.xdist_group("timing")
+@pytest.mark.simulated
 @pytest.mark.parametrize("kind", PROGRAMS)
 def test_parked_waiters_keep_their_positions(ratequeue_node: Node, make: Callable[..., str], kind: str) -> None:
     # Longer than the 15 to 20 s after which the server drops a silent waiter.

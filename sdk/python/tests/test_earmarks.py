@@ -8,6 +8,7 @@ import httpx
 import pytest
 from budgets import CAP, LOAD, ONE_CALL, spent
 from test_wrap import CHAT, PATH, SDKS, chat
+from virtual_clock import bound
 
 import ratequeue
 from ratequeue._core import earmarks
@@ -66,6 +67,7 @@ def test_an_earmark_is_no_usage_and_stops_no_acquire(priced, client):
         client.acquire(s.name, LOAD, timeout=0).open().release()
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize(("timeout", "kind"), [(0, ratequeue.Rejected), (0.3, ratequeue.WaitTimeout)])
 @pytest.mark.parametrize("pooled", [False, True])
 def test_the_timeout_ends_the_wait(timeout, kind, pooled, priced):
@@ -76,13 +78,14 @@ def test_the_timeout_ends_the_wait(timeout, kind, pooled, priced):
         began = time.monotonic()
         with pytest.raises(kind, match="earmarked") as raised:
             chat(sdk, False)
-        assert timeout <= time.monotonic() - began < timeout + 5
+        assert timeout <= time.monotonic() - began < bound(timeout + 1)
         assert (raised.value.budget, raised.value.violated) == (s.budget, ("earmark:cap",))
         with ratequeue.options(metadata={"user": "other"}):
             chat(sdk, False)
     assert s.account.counts()["requests"] == 2
 
 
+@pytest.mark.simulated
 def test_the_wait_can_be_cancelled_and_is_reported(priced):
     s, seen = priced(), []
 

@@ -17,6 +17,7 @@ PRESET: Any = presets.openai(tpm=60_000)
 TPM = PRESET["limits"]["tpm"]
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize(
     ("definition", "burst", "refills"),
     [

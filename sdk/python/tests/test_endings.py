@@ -118,6 +118,7 @@ next(chunks)
     assert run_program(s, s.client._core.settings.urls, code) == ""
 
 
+@pytest.mark.simulated
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.parametrize(("event", "expected"), [(USAGE, MEASURED), (TEXT, GUESSED)], ids=["usage", "text"])
 @pytest.mark.parametrize(
@@ -147,6 +148,7 @@ def test_only_the_collecting_thread_is_in_a_collection():
     assert [*seen, collector.is_collecting()] == [True, False, False]
 
 
+@pytest.mark.simulated
 def test_a_cancelled_backlog_costs_only_what_started(priced, ratequeue_node):
     s = priced()
     s.client.resources.patch(s.name, {"limits": {"slots": {"kind": "concurrency", "quota": 2}}})
@@ -195,6 +197,7 @@ def test_a_cancelled_request_is_billed_only_if_the_provider_has_it(library, pric
     assert spend == leases * (FEE + 20)
 
 
+@pytest.mark.simulated
 def test_aiohttp_bills_no_request_that_was_waiting_for_a_connection(priced):
     s = priced()
     s.account.reset(latency_s=60)
@@ -233,6 +236,7 @@ def fail_releases(seen):
     return problem(503, "no-quorum") if seen.action.startswith("release") else None
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("bound", [pytest.param(None, marks=pytest.mark.own_node), "RETRY_FOR", "DUE_MAX"])
 def test_a_report_outlives_an_outage_and_its_event_loop_or_is_logged(bound, priced, gate, monkeypatch, caplog):
     monkeypatch.setattr(resender, "INTERVAL", 0.05)
@@ -257,6 +261,7 @@ def test_a_report_outlives_an_outage_and_its_event_loop_or_is_logged(bound, pric
         assert gate.bodies("release")[-1] == {"used": USED}
 
 
+@pytest.mark.simulated
 def test_a_waiter_that_is_cancelled_in_an_outage_is_released_after_its_event_loop(priced, gate, monkeypatch):
     monkeypatch.setattr(loops, "CLEANUP_TIMEOUT", 0.05)
     s, gate.intercept = priced(), fail_releases
@@ -273,6 +278,7 @@ def test_a_waiter_that_is_cancelled_in_an_outage_is_released_after_its_event_loo
     assert bill(s) == (0, 0)
 
 
+@pytest.mark.simulated
 def test_an_exit_has_time_for_all_its_leases_and_waiters(priced, gate):
     s, count = priced(), 8
     s.client.resources.patch(s.name, {"limits": {"slots": {"kind": "concurrency", "quota": count}}})
@@ -291,6 +297,7 @@ for lease in held:
     assert bill(s) == (count * MEASURED[0], 0)
 
 
+@pytest.mark.simulated
 def test_an_exit_during_an_outage_logs_every_report(priced, gate):
     s, gate.intercept = priced(), fail_releases
     code = "held = [client.acquire(name, {}, lane='acme', retry_timeout=20).open() for _ in range(5)]"

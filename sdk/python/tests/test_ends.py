@@ -24,6 +24,7 @@ from typing import Any, Callable
 
 import pytest
 from ending import TTL
+from virtual_clock import bound
 from waiting import eventually
 
 import ratequeue
@@ -109,7 +110,7 @@ def test_ends_at_two_hundred_instants_leave_nothing(client: ratequeue.Client, ma
         gc.collect()
         return all(each() is None for each in clients)
 
-    eventually("clients that nobody has are gone", collected, BUSY)
+    eventually("clients that nobody has are gone", collected)
 
 
 def run_and_end(code: str, url: str, name: str, **signals: Any) -> None:
@@ -183,6 +184,7 @@ gc.collect()
 }
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("how", AT_EXIT)
 def test_what_is_held_at_the_end_of_the_process_is_released(
     client: ratequeue.Client, make: Make, ratequeue_node: Node, how: str
@@ -192,8 +194,8 @@ def test_what_is_held_at_the_end_of_the_process_is_released(
     assert client.stats(name)["held"] == 0
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT])
-@pytest.mark.slow
 def test_a_signal_before_the_first_answer_gives_the_place_up(own_node: Node, how: signal.Signals) -> None:
     with ratequeue.Client(own_node.url) as client:
         client.resources.put("r", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
@@ -220,7 +222,7 @@ with client.acquire(name, ttl=300):
             caller.send_signal(how)
             threading.Timer(0.5, own_node.resume).start()
             caller.wait(60)
-            eventually("nobody waits", lambda: client.stats("r")["queue_depth"] == 0, BUSY)
+            eventually("nobody waits", lambda: client.stats("r")["queue_depth"] == 0, bound(5))
 
 
 @pytest.mark.parametrize("module", ["certifi", "httpcore"])

@@ -49,6 +49,7 @@ def test_errors_have_the_fields_of_the_response(own: ratequeue.Client, make: Mak
     assert mismatch.value.placements == {near: "local", far: "global"}
 
 
+@pytest.mark.simulated
 def test_a_pool_over_three_placements_is_split_after_one_mismatch(tmp_path: Path) -> None:
     members = {"eu1": "eu", "us1": "us", "all1": "global", "eu2": "eu", "us2": "us", "all2": "global"}
     slot: ratequeue.LimitSettings = {"kind": "concurrency", "quota": 1}

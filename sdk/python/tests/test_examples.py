@@ -14,8 +14,7 @@ from waiting import eventually
 
 from ratequeue.testing import Node
 
-# One group, so that only one process builds the second environment.
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("examples")]
+pytestmark = pytest.mark.slow
 PACKAGE = Path(__file__).parents[1]
 EXAMPLES = sorted(path.stem.removeprefix("with_") for path in PACKAGE.glob("examples/with_*.py"))
 
@@ -38,7 +37,11 @@ def older_python() -> Path:
 
 
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=pytest.mark.release if name == "litellm" else ()) for name in EXAMPLES]
+    "name",
+    [
+        pytest.param(name, marks=pytest.mark.nightly if name == "litellm" else pytest.mark.simulated)
+        for name in EXAMPLES
+    ],
 )
 def test_an_example_takes_a_lease_for_each_request(
     name: str, ratequeue_node: Node, request: pytest.FixtureRequest
@@ -49,6 +52,6 @@ def test_an_example_takes_a_lease_for_each_request(
     eventually("12 grants are counted", lambda: provider.grants(ratequeue_node.url, resource) == 12)
 
 
-@pytest.mark.release
+@pytest.mark.nightly
 def test_wrap_with_older_sdks(older_python: Path) -> None:
     run(older_python, "-m", "pytest", "-p", "no:cacheprovider", "tests/test_wrap.py", "tests/test_wrap_pool.py")

@@ -34,9 +34,8 @@ CALL = {"model": "m", "max_tokens": 100}
 
 
 @pytest.fixture
-def api() -> Iterator[provider.Account]:
-    with provider.serving() as url:
-        yield provider.Account(url, latency_s=0, token_s=0)
+def api(mock: str) -> provider.Account:
+    return provider.Account(mock, latency_s=0, token_s=0)
 
 
 @pytest.fixture
@@ -190,6 +189,7 @@ def test_httpx_releases_at_the_end_of_a_body_that_is_not_closed(
         response.close()
 
 
+@pytest.mark.simulated
 def test_langchain(client: ratequeue.Client, make: Make, ratequeue_node: Any) -> None:
     name = make(limits={"rpm": {"kind": "rate", "quota": 2, "window_ms": 60_000}})
 
@@ -260,7 +260,7 @@ def test_celery(client: ratequeue.Client, make: Make) -> None:
     assert ran == [(0, 1), (0, 1)]
 
 
-@pytest.mark.slow
+@pytest.mark.simulated
 def test_celery_waits_as_often_as_it_takes(client: ratequeue.Client, make: Make, worker_app: celery.Celery) -> None:
     name, app = make(slots=1), worker_app
     tries: list[str] = []

@@ -25,7 +25,7 @@ import ratequeue
 from ratequeue._core import wire
 from ratequeue.aio import AsyncClient, Lease
 
-pytestmark = [pytest.mark.timed, pytest.mark.release, pytest.mark.xdist_group("timing")]
+pytestmark = [pytest.mark.nightly, pytest.mark.simulated]
 
 TASKS = 1000
 SLOTS = 50

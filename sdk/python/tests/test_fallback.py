@@ -75,6 +75,7 @@ def test_a_plain_lease_states_only_an_outcome_that_it_was_given(observed, gate, 
     assert [each.get("outcome") for each in gate.bodies("release")] == [None, "ok", "failed"]
 
 
+@pytest.mark.simulated
 def test_an_outage_reaches_a_request_without_a_timeout(setup):
     # The pause must outlast the test, so that the request with a timeout has something to wait for.
     s = setup(reject_fraction=1, stray_status=529, stray_delay_s=50)
@@ -87,6 +88,7 @@ def test_an_outage_reaches_a_request_without_a_timeout(setup):
             wrapped.messages.create(**CHAT)
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("name", STAINLESS)
 @pytest.mark.parametrize("kind", [ratequeue.WaitTimeout, ratequeue.QueueFull, ratequeue.Paused, ratequeue.Rejected])
 def test_a_blocked_request_is_the_sdks_rate_limit_error_and_is_not_retried(name, kind, setup, observed, gate):
@@ -140,6 +142,7 @@ def test_an_sdk_that_retries_every_exception_gets_a_final_response(setup, make):
     s.client.acquire(outer, timeout=0).open().release()
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("is_async", [False, True])
 def test_googles_sdk_does_not_retry_a_timeout_under_install(is_async, setup, observed, gate):
     s = setup()
@@ -157,6 +160,7 @@ def test_googles_sdk_does_not_retry_a_timeout_under_install(is_async, setup, obs
     assert acquires(gate) == 1
 
 
+@pytest.mark.simulated
 def test_a_pool_does_not_retry_its_own_timeout(observed, gate, make):
     members = {make(): openai.OpenAI(api_key=key, base_url="http://api.test") for key in "ab"}
     for name in members:

@@ -27,6 +27,8 @@ import ratequeue.aio
 from ratequeue._runtime import releases
 from ratequeue.testing import Node
 
+pytestmark = pytest.mark.simulated
+
 FAST: ratequeue.ResourceSettings = {
     "grants": "fast",
     "limits": {

@@ -23,6 +23,7 @@ def used(client: ratequeue.Client, name: str) -> int:
     return int(client.stats(name)["limits"]["tpm"]["used"])
 
 
+@pytest.mark.simulated
 def test_pause_and_resume(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=2)
     paused = client.resources.pause(name, 120, reason="maintenance")["paused"]
@@ -103,6 +104,7 @@ def test_an_unknown_observed_limit_does_not_lose_the_rest(client: ratequeue.Clie
     assert (stats["held"], stats["limits"]["tpm"]["used"], stats["paused"]["cause"]) == (0, 40, "throttled")
 
 
+@pytest.mark.simulated
 def test_an_expired_lease_still_reports_usage_and_feedback(client: ratequeue.Client, make: Make) -> None:
     name = make(limits=TPM)
     with client.acquire(name, 100, ttl=1) as lease:
@@ -132,6 +134,7 @@ def test_each_server_warning_is_logged_once(
     assert ["rpm" in message for message in caplog.messages] == [True]
 
 
+@pytest.mark.simulated
 def test_the_local_fallback_works_with_an_acquire_only_key(
     auth_node: AuthNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -35,6 +35,7 @@ def gate(ratequeue_node):
         gate.proceed.set()
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("fields", [{}, PRICED], ids=["unbilled", "billed"])
 @pytest.mark.parametrize("kind", FLUSHES)
 def test_it_waits_for_all_clients_and_leaves_held_leases(kind, fields, client, make, gate, monkeypatch, caplog):
@@ -55,6 +56,7 @@ def test_it_waits_for_all_clients_and_leaves_held_leases(kind, fields, client, m
         assert flush(0) is True
 
 
+@pytest.mark.simulated
 def test_it_sends_the_releases_of_an_event_loop_that_is_not_running(client, make, ratequeue_node):
     name, distant = make(), ratequeue.aio.AsyncClient(ratequeue_node.url)
     with contextlib.closing(asyncio.new_event_loop()) as loop:
@@ -64,6 +66,7 @@ def test_it_sends_the_releases_of_an_event_loop_that_is_not_running(client, make
         loop.run_until_complete(distant.aclose())
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("fields", [{}, PRICED], ids=["unbilled", "billed"])
 def test_it_waits_for_a_release_that_is_being_retried(fields, client, make, gate):
     name = make(**fields)
@@ -75,6 +78,7 @@ def test_it_waits_for_a_release_that_is_being_retried(fields, client, make, gate
         assert (ratequeue.flush(60), client.stats(name)["held"]) == (True, 0)
 
 
+@pytest.mark.simulated
 def test_it_waits_for_the_lease_of_a_failed_acquire(client, make, gate):
     name = make(**PRICED)
     gate.proceed.set()
@@ -92,6 +96,7 @@ def test_it_waits_for_the_lease_of_a_failed_acquire(client, make, gate):
     asyncio.run(run())
 
 
+@pytest.mark.simulated
 def test_later_releases_do_not_prolong_it(client, make, gate):
     first, second = (client.acquire(make()).open() for _ in range(2))
 
@@ -148,8 +153,7 @@ def serve_and_stop(directory, environment, callers=40, requests=160):
     return len(served)
 
 
-@pytest.mark.slow
-@pytest.mark.release
+@pytest.mark.nightly
 @pytest.mark.own_node
 def test_graceful_stops_of_the_fastapi_recipe_lose_no_release(client, make, mock, ratequeue_node, tmp_path):
     name, account = (

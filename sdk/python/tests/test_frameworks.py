@@ -12,10 +12,9 @@ import pytest
 
 import ratequeue
 
-# Their imports are slow, so they are made only in the process that runs this group.
+# Their imports are slow, so they are made only when these tests run.
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.xdist_group("frameworks"),
     # pydantic-ai warns once the model's retirement is near.
     pytest.mark.filterwarnings("ignore:Model .* is deprecated"),
 ]

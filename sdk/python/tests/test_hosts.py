@@ -10,6 +10,8 @@ from cluster import Cluster
 
 import ratequeue
 
+pytestmark = pytest.mark.simulated
+
 RESOURCE: ratequeue.ResourceSettings = {"limits": {"slots": {"kind": "concurrency", "quota": 2}}}
 
 

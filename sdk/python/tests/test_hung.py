@@ -9,13 +9,14 @@ from typing import Any
 
 import pytest
 from cluster import Cluster
+from virtual_clock import bound
 from waiting import eventually
 
 import ratequeue
 from ratequeue.aio import AsyncClient
 from ratequeue.testing import Node
 
-pytestmark = [pytest.mark.timed, pytest.mark.xdist_group("waiting")]
+pytestmark = pytest.mark.simulated
 
 SLOT: ratequeue.ResourceSettings = {
     "limits": {"slots": {"kind": "concurrency", "quota": 1}},
@@ -72,7 +73,7 @@ def test_a_way_out_is_taken_soon_after_the_node_hung(own_node: Node) -> None:
             own_node.suspend()
             waiter.join(30)
             assert waiter.outcome == "degraded"
-            assert waiter.ended - hung < 6
+            assert waiter.ended - hung < bound(6)
             own_node.resume()
 
 
@@ -86,7 +87,7 @@ def test_leaving_a_block_waits_for_a_hung_node_for_seconds_only(own_node: Node) 
         with client.acquire("r", ttl=60):
             own_node.suspend()
             began = time.monotonic()
-        assert time.monotonic() - began < 5
+        assert time.monotonic() - began < bound(5)
         own_node.resume()
         eventually("it is released", released, 20)
 
@@ -100,7 +101,7 @@ def test_leaving_a_block_waits_for_a_hung_node_for_seconds_only(own_node: Node) 
                 await asyncio.to_thread(eventually, "it is released", released, 20)
                 return took
 
-        assert asyncio.run(leave()) < 5
+        assert asyncio.run(leave()) < bound(5)
 
 
 def test_what_a_hung_node_grants_to_nobody_is_given_back(own_node: Node) -> None:

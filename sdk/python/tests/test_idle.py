@@ -11,6 +11,8 @@ from waiting import eventually
 
 from ratequeue._wrap import idle, prefetch
 
+pytestmark = pytest.mark.simulated
+
 
 @pytest.fixture(autouse=True)
 def no_collector():

@@ -113,6 +113,7 @@ def test_only_a_retryable_429_pauses(post, code, pauses, setup):
     assert bool(s.stats().get("paused")) == pauses
 
 
+@pytest.mark.simulated
 @each_post
 def test_a_queue_timeout_is_raised_as_itself(post, setup):
     s = setup()
@@ -146,6 +147,7 @@ def test_an_existing_sdk_client_is_limited_until_uninstall(sdk, setup):
     assert (s.account.counts()["requests"], settled(s)["requests"]) == (3, 2)
 
 
+@pytest.mark.simulated
 def test_an_sdk_does_not_retry_a_queue_timeout(setup):
     s, seen = setup(), []
     s.client.resources.pause(s.name)
@@ -269,6 +271,7 @@ def test_a_redirect_takes_its_own_lease(name, setup):
     assert s.charged() == {**ONE_CALL, "requests": 2, "slots": 0}
 
 
+@pytest.mark.simulated
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.parametrize("how", ["close", "drop"])
 def test_an_unfinished_urllib3_stream_releases_its_lease(how, setup):
@@ -284,6 +287,7 @@ def test_an_unfinished_urllib3_stream_releases_its_lease(how, setup):
         assert settled(s) == {**ONE_CALL, "output": 100}
 
 
+@pytest.mark.simulated
 def test_aiohttp_holds_a_lease_while_a_stream_is_open(setup):
     s = setup(latency_s=20)
 

@@ -97,6 +97,7 @@ def test_a_hook_that_fails_gives_the_place_up(client: ratequeue.Client, make: Ma
         assert client.stats(name)["queue_depth"] == 0
 
 
+@pytest.mark.simulated
 def test_a_thread_that_cannot_start_costs_no_lease(
     client: ratequeue.Client, make: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -50,6 +50,7 @@ def test_a_worker_acquires_what_its_key_allows(node: Guarded, monkeypatch: pytes
     asyncio.run(work())
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("key", [None, "rq_0000000000000000_" + "0" * 64, "nonsense"])
 def test_who_has_no_key_that_counts_is_told_what_to_do(node: Guarded, key: str | None) -> None:
     denied = pytest.raises(ratequeue.AuthError, match="RATEQUEUE_API_KEY")

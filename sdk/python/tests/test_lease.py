@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Callable
 
 import pytest
+from virtual_clock import bound
 from waiting import eventually
 
 import ratequeue
@@ -40,6 +41,7 @@ def says_that_it_was_released(lease: Any) -> None:
     assert not lease.lost.is_set()
 
 
+@pytest.mark.simulated
 def test_a_lease_without_a_block(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=1)
     lease = client.acquire(name, ttl=3).open()
@@ -66,6 +68,7 @@ def test_a_lease_without_a_block(client: ratequeue.Client, make: Make) -> None:
         asked.open()
 
 
+@pytest.mark.simulated
 def test_an_extension_holds_at_the_server(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=1)
     lease = client.acquire(name, ttl=5).open()
@@ -89,6 +92,7 @@ def test_after_its_block_a_lease_says_so(client: ratequeue.Client, make: Make) -
     says_that_it_was_released(lease)
 
 
+@pytest.mark.simulated
 def test_the_same_with_asyncio(ratequeue_node: Node, make: Make) -> None:
     name = make(slots=1)
 
@@ -153,6 +157,7 @@ def test_a_dropped_lease_is_released(client: ratequeue.Client, make: Make) -> No
         eventually("it is released", is_free(client, name))
 
 
+@pytest.mark.simulated
 def test_a_block_that_runs_keeps_its_lease(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=1)
     with client.acquire(name, ttl=2):
@@ -240,6 +245,7 @@ def test_a_lease_that_is_dropped_after_its_client_is_released(
     eventually("it is released", is_free(client, name))
 
 
+@pytest.mark.simulated
 def test_a_release_in_the_background_outlives_asyncio_run(own_node: Node) -> None:
 
     async def run() -> None:
@@ -254,6 +260,7 @@ def test_a_release_in_the_background_outlives_asyncio_run(own_node: Node) -> Non
         assert client.stats("r")["held"] == 0
 
 
+@pytest.mark.simulated
 def test_a_release_in_the_background_outlives_the_client(own_node: Node) -> None:
     with ratequeue.Client(own_node.url) as client:
         client.resources.put("r", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
@@ -265,6 +272,7 @@ def test_a_release_in_the_background_outlives_the_client(own_node: Node) -> None
         assert client.stats("r")["held"] == 0
 
 
+@pytest.mark.simulated
 def test_a_lost_lease_is_said_once(own_node: Node, caplog: pytest.LogCaptureFixture) -> None:
     with ratequeue.Client(own_node.url, retry_timeout=1) as client:
         client.resources.put("r", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
@@ -278,6 +286,7 @@ def test_a_lost_lease_is_said_once(own_node: Node, caplog: pytest.LogCaptureFixt
     assert "is lost" in warned[0]
 
 
+@pytest.mark.simulated
 def test_the_current_lease(client: ratequeue.Client, make: Make) -> None:
     outer, inner = make(), make()
     with client.acquire(outer) as first:
@@ -351,16 +360,18 @@ def hung_node(own_node: Node) -> Iterator[Node]:
     own_node.resume()
 
 
+@pytest.mark.simulated
 def test_who_does_not_wait_does_not_wait_for_a_dead_node(hung_node: Node) -> None:
     with ratequeue.Client(hung_node.url) as client:
         for acquire in (client.try_acquire("r"), client.acquire("r", retry_timeout=1)):
             began = time.monotonic()
             with pytest.raises(ratequeue.Unavailable), acquire:
                 pass
-            # A second, and what a busy machine adds; twenty without a retry timeout of its own.
-            assert time.monotonic() - began < 3
+            # The client's own retry timeout is 20 s.
+            assert time.monotonic() - began < bound(1.5)
 
 
+@pytest.mark.simulated
 def test_a_wait_that_is_over_is_a_timeout_for_everybody(client: ratequeue.Client, make: Make) -> None:
     name = make()
     with client.acquire(name), pytest.raises(TimeoutError) as late, client.acquire(name, timeout=0.1):
@@ -369,6 +380,7 @@ def test_a_wait_that_is_over_is_a_timeout_for_everybody(client: ratequeue.Client
     assert "longer timeout" in str(late.value)
 
 
+@pytest.mark.simulated
 def test_nothing_is_logged_by_default(client: ratequeue.Client, make: Make, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     with client.acquire(make(), ttl=1):
@@ -438,6 +450,7 @@ def test_chunks_without_usage_warn_only_if_the_stream_has_none(
     assert client.stats(name)["limits"]["tpm"]["used"] == 209
 
 
+@pytest.mark.simulated
 def test_the_retry_timeout_of_a_call_overrides_that_of_its_client() -> None:
     nowhere = "http://127.0.0.1:1"
     with (

@@ -30,6 +30,7 @@ def test_shared_cases(case: Any) -> None:
             limiter.release(charged)
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("case", SUITE["reports"], ids=lambda case: case["name"])
 def test_shared_reports(case: Any) -> None:
     fallback = ratequeue.local(1, {"a": {"kind": "rate", "quota": case["quota"], "window_ms": 3_600_000}})

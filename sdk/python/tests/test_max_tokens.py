@@ -111,6 +111,7 @@ def test_a_budget_without_space_for_the_maximum_keeps_a_small_cap_protected(
     assert (raised.value.budget, used(client, name)) == (budget, {"day": 0})
 
 
+@pytest.mark.simulated
 def test_the_local_fallback_charges_the_estimate(own_node: Node) -> None:
     with ratequeue.Client(own_node.url, on_unavailable=ratequeue.local(0.025), retry_timeout=0.2) as client:
         with ratequeue.Client(own_node.url) as admin:

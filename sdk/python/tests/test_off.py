@@ -115,6 +115,7 @@ def test_mistakes_still_fail(off):
         assert client.limits("r") == {}
 
 
+@pytest.mark.simulated
 def test_a_url_in_the_code_wins(ratequeue_node, make, monkeypatch):
     name = make()
     monkeypatch.setenv("RATEQUEUE_URL", "off")

@@ -167,6 +167,7 @@ def test_a_request_that_the_proxy_has_billed_is_released_as_paid(priced, client,
     assert ([info.cost * 10**6 for info in seen], spent(s)) == ([0, 0], 2 * ONE_CALL)
 
 
+@pytest.mark.simulated
 def test_a_request_without_a_lease_leaves_the_bill_to_the_proxy(priced, ratequeue_node):
     s = priced(tenant="{lane}")
     with (

@@ -31,6 +31,7 @@ def terms(client, name):
     return lease.get("lane"), lease["priority"], lease.get("metadata")
 
 
+@pytest.mark.simulated
 def test_acquire_obeys_options_and_its_own_arguments_win(client, make):
     name = make()
     limited = client.limited(name)(lambda: terms(client, name))
@@ -128,6 +129,7 @@ def test_a_thread_pool_fails_with_the_remedy_unless_it_gets_the_context(by_lane)
     assert (spent(s, "acme"), spent(s)) == (ONE_CALL, 0)
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("outage", ["deny", "allow"])
 def test_the_lane_default_must_be_named(outage, by_lane, client):
     s = by_lane()

@@ -18,6 +18,7 @@ import pytest
 import test_rules
 from cluster import nowhere
 from test_flows import HELD, NO_QUORUM, RPM, VIEW, WAITING, Played, answer, throttle
+from virtual_clock import bound
 from waiting import eventually
 
 import ratequeue
@@ -194,7 +195,9 @@ def play(case: dict[str, Any], connect: Any) -> None:
     seen.update(attempts=len(attempts), cleanups=len(cleanups), releases=len(fake.of("release")))
     seen["deadline_ms"] = int(attempts[0].headers["ratequeue-deadline-ms"])
     for name, value in expect.items():
-        assert value[0] <= seen[name] <= value[1] if isinstance(value, list) else seen[name] == value, (name, seen)
+        least, most = value if isinstance(value, list) else (value, value)
+        most = 1000 * bound(most / 1000) if name == "ms" else most
+        assert seen[name] == value or least <= seen[name] <= most, (name, seen)
     assert all(int(each.headers["ratequeue-deadline-ms"]) > each.body["hold_ms"] for each in attempts)
     for cleanup in cleanups:
         assert cleanup.headers["ratequeue-cancel"] == ("shared" if "key" in case else "unused")
@@ -203,8 +206,7 @@ def play(case: dict[str, Any], connect: Any) -> None:
         assert "ratequeue-deadline-ms" not in cleanup.headers
 
 
-@pytest.mark.slow
-@pytest.mark.xdist_group("rules")
+@pytest.mark.simulated
 @pytest.mark.parametrize("connect", [in_threads, in_tasks])
 def test_every_overload_case_holds(connect: Any) -> None:
     assert CASES
@@ -214,6 +216,7 @@ def test_every_overload_case_holds(connect: Any) -> None:
     assert not wrong, "\n".join(wrong)
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("connect", [in_threads, in_tasks])
 @pytest.mark.parametrize("resources", [1, 40])
 def test_a_timeout_holds_for_acquires_that_queue_in_the_client(
@@ -228,11 +231,12 @@ def test_a_timeout_holds_for_acquires_that_queue_in_the_client(
         results = make(calls)
     assert {outcome for outcome, _ in results} == {"rejected"}
     assert all(
-        1000 * call["timeout"] - 250 < ms < 1000 * call["timeout"] + 1500 for call, (_, ms) in zip(calls, results)
+        1000 * call["timeout"] - 250 < ms < 1000 * bound(call["timeout"] + 1.5) for call, (_, ms) in zip(calls, results)
     )
     assert len(fake.of("acquire")) < 20
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("connect", [in_threads, in_tasks])
 @pytest.mark.parametrize(("other", "outcome", "ms"), [(SHED, "rejected", 1000), ("200 held", "held", 2000)])
 def test_only_an_overload_cuts_an_attempt_short(connect: Any, other: str, outcome: str, ms: int) -> None:
@@ -243,7 +247,7 @@ def test_only_an_overload_cuts_an_attempt_short(connect: Any, other: str, outcom
         make([{"timeout": 0, "retry_timeout": 0.3}])
         [(seen, took)] = slow.result()
     assert seen == outcome
-    assert ms - 50 < took < ms + 700
+    assert ms - 50 < took < 1000 * bound(ms / 1000 + 0.7)
 
 
 def timed_out(send: Send) -> NoResponse:

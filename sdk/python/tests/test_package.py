@@ -51,6 +51,11 @@ assert ratequeue.__file__.startswith(os.environ["INSTALLED"]), ratequeue.__file_
 """
 
 
+@pytest.fixture
+def small_trust_store() -> None:
+    """Keeps the certificates of the package index."""
+
+
 def run(*args: Any, **options: Any) -> str:
     done: subprocess.CompletedProcess[str] = subprocess.run(
         [str(arg) for arg in args], capture_output=True, text=True, **options
@@ -71,10 +76,11 @@ def test_the_snippet_runs_from_a_fresh_environment(ratequeue_node: Node, client:
         },
     )
     fresh = tmp_path / "venv"
-    venv.create(fresh, with_pip=True)
+    venv.create(fresh)
     python = fresh / "bin" / "python"
     # It is built with hatchling for that, and what is installed is the wheel.
-    run(python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "./sdk/python", cwd=ROOT)
+    options = ["--quiet", "--disable-pip-version-check", "--no-compile"]
+    run(sys.executable, "-m", "pip", "--python", python, "install", *options, "./sdk/python", cwd=ROOT)
     (tmp_path / "snippet.py").write_text(SNIPPET)
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
     environment.update(RATEQUEUE_URL=ratequeue_node.url, INSTALLED=str(fresh))

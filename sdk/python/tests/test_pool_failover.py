@@ -36,6 +36,7 @@ def warnings(caplog):
     return [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("name", ["openai", "anthropic-async"])
 @pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
 def test_no_call_fails_with_one_broken_deployment_of_three(name, fault, setup, skip_time, caplog):

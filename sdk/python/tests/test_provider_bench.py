@@ -9,11 +9,12 @@ from pathlib import Path
 import provider
 import pytest
 
+pytestmark = [pytest.mark.slow, pytest.mark.simulated]
+
 PACKAGE = Path(__file__).resolve().parents[1]
 ROWS = ["large-prompts", "anthropic-input", "proxy-openai-no-numbers"]
 
 
-@pytest.mark.slow
 def test_both_sides_of_each_row_finish_jobs(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "bench.providers", "--seconds", "10", "--output", str(tmp_path), *ROWS]
     env = {**os.environ, "PYTHONPATH": os.pathsep.join([str(PACKAGE), str(PACKAGE / "examples")])}
@@ -23,7 +24,6 @@ def test_both_sides_of_each_row_finish_jobs(tmp_path: Path) -> None:
     assert finished == ROWS, result.stdout + result.stderr
 
 
-@pytest.mark.slow
 def test_a_wait_includes_retries_but_not_the_response(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(PACKAGE)
     from bench.providers import figures, model, runner, worker

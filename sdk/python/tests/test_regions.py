@@ -31,6 +31,7 @@ class Watched(ratequeue.Client):
         self._runners.current()._send = watched  # type: ignore
 
 
+@pytest.mark.simulated
 def test_calls_go_to_the_region_of_the_resource(tmp_path: Path) -> None:
     with Cluster(tmp_path, {"eu": 1, "us": 1}) as cluster:
         cluster.start()
@@ -55,6 +56,7 @@ def test_calls_go_to_the_region_of_the_resource(tmp_path: Path) -> None:
                 ]
 
 
+@pytest.mark.simulated
 def test_a_client_returns_to_its_first_url(
     ratequeue_node: Node, make: Callable[..., str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -20,7 +20,7 @@ from cluster import nowhere
 import ratequeue
 from ratequeue.aio import AsyncClient
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("rules")]
+pytestmark = pytest.mark.simulated
 
 ROWS = json.loads((Path(__file__).parents[2] / "conformance" / "rules.json").read_text())
 ID = "g.1"

@@ -77,6 +77,7 @@ def test_a_forked_child_reads_the_token_of_a_lease_that_was_held_at_the_fork(
         assert os.waitpid(child, 0)[1] == 0
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("clone", [copy.copy, copy.deepcopy, lambda thing: pickle.loads(pickle.dumps(thing))])
 def test_a_copied_client_uses_the_same_node(
     ratequeue_node: Node, make: Make, clone: Any, monkeypatch: pytest.MonkeyPatch
@@ -122,6 +123,7 @@ def test_pickling_keeps_a_key_file_out_and_rejects_an_ssl_context(tmp_path: Path
         pickle.dumps(client)
 
 
+@pytest.mark.simulated
 def test_uvloop_notices_every_lost_lease(own_node: Node) -> None:
     async def run() -> None:
         async with rq.AsyncClient(own_node.url) as client:
@@ -190,8 +192,10 @@ import time, ratequeue
 client = ratequeue.Client()
 client.acquire("web").open().release()
 def app(environ, start_response):
-    with client.acquire("web", ttl=3, timeout=30) as lease:
-        time.sleep(4)
+    with client.acquire("web", ttl=15, timeout=60) as lease:
+        first_expiry = time.monotonic() + lease.expires_in
+        while time.monotonic() + lease.expires_in < first_expiry + 1:
+            time.sleep(0.1)
         lease.check()
     start_response("200 OK", [])
     return [b"ok"]

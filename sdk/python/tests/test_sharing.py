@@ -50,6 +50,7 @@ def depth(client, name):
     return client.stats(name)["queue_depth"]
 
 
+@pytest.mark.simulated
 def test_lane_settings(client, make):
     name = make(limits=HOURLY, lanes={"batch": {"max": {"calls": 1}}})
     with client.acquire(name, lane="batch"):
@@ -65,6 +66,7 @@ def test_lane_settings(client, make):
         client.resources.patch(name, {"lanes": {"batch": {"max": {"tpm": 1}}}})
 
 
+@pytest.mark.simulated
 def test_every_integration_uses_its_lane(client, make, mock):
     name = make(limits=HOURLY, lanes={"*": {"max": {"calls": 1}}})
     url = provider.Account(mock).url
@@ -103,6 +105,7 @@ def test_an_invalid_lane_is_rejected_before_it_is_sent(lane):
                 use()
 
 
+@pytest.mark.simulated
 def test_templates(client):
     created = client.templates.put("users/a+b", {"limits": SLOT}, match="user+1:*", create_only=True)
     assert created["match"] == "user+1:*"
@@ -141,6 +144,7 @@ def test_a_calendar_limit(client, make):
     assert rejected.value.retry_after == pytest.approx(client.stats(name)["resets_in_ms"]["calls"] / 1000, abs=60)
 
 
+@pytest.mark.simulated
 def test_a_pool_is_granted_by_the_first_free_member(client, make):
     pool = a, b = make(), make()
     with client.acquire(pool) as first, client.acquire(list(pool)) as second, ThreadPoolExecutor() as threads:
@@ -157,6 +161,7 @@ def test_a_pool_is_granted_by_the_first_free_member(client, make):
     assert client.limited([b, a])(lambda: ratequeue.current_lease().resource)() == a
 
 
+@pytest.mark.simulated
 def test_batched_and_cancelled_pool_acquires(ratequeue_node, client, make):
     pool = [make(), make()]
 
@@ -182,6 +187,7 @@ def test_an_invalid_pool_is_rejected(client, make):
         client.acquire([make(), "missing"]).open()
 
 
+@pytest.mark.simulated
 def test_the_fallback_covers_pools_lanes_and_calendar_limits():
     with ratequeue.Client(nowhere(0), retry_timeout=0.1, on_unavailable=ratequeue.local(0.5, MONTHLY)) as client:
         for expected in "ab":
@@ -194,6 +200,7 @@ def test_the_fallback_covers_pools_lanes_and_calendar_limits():
             assert lease.resource == "b"
 
 
+@pytest.mark.simulated
 def test_the_usage_of_a_lane_is_read_and_set(client, make):
     name = make(limits=HOURLY, lanes={"pro:*": {"max": {"calls": 2}}})
     with client.acquire(name, lane="pro:a+b"), client.acquire(name, lane="other"):
@@ -209,6 +216,7 @@ def test_the_usage_of_a_lane_is_read_and_set(client, make):
             client.resources.set_usage(name, used)
 
 
+@pytest.mark.simulated
 def test_a_timeout_names_the_pause(client, make):
     name = make()
     client.resources.pause(name)

@@ -149,7 +149,7 @@ class Scenario:
             getattr(self.admin.resources, action)(self.prefix + value)
 
 
-@pytest.mark.slow
+@pytest.mark.simulated
 @cases("scenarios")
 def test_a_scenario(case, auth_node):
     key = auth_node.worker_key(uuid.uuid4().hex)["key"]
@@ -184,6 +184,7 @@ def test_an_interrupted_wait_leaves_no_waiter(client, make):
         assert [near.resource, far.resource] == pool
 
 
+@pytest.mark.simulated
 def test_try_acquire_and_the_decorator_overflow(client, make):
     pool = [make(), make(placement="global")]
 
@@ -225,6 +226,7 @@ def test_a_wrapped_pool_overflows_and_each_request_takes_one_lease(sdk, setup, r
     assert (near.charged()["requests"], far.charged()) == (2, ONE_CALL)
 
 
+@pytest.mark.simulated
 def test_a_wrapped_pool_does_not_fail_over_into_the_outage_mode(setup, ratequeue_node):
     near, far = setup(script=[BROKEN]), setup()
     make_global(far)
@@ -239,6 +241,7 @@ def test_a_wrapped_pool_does_not_fail_over_into_the_outage_mode(setup, ratequeue
     assert requests(near, far) == [2, 0]
 
 
+@pytest.mark.simulated
 def test_a_wrapped_pool_waits_for_a_failing_deployment_if_the_other_is_unreachable(setup, ratequeue_node):
     near, far = setup(script=[BROKEN, BROKEN]), setup()
     make_global(far)
@@ -253,6 +256,7 @@ def test_a_wrapped_pool_waits_for_a_failing_deployment_if_the_other_is_unreachab
     assert requests(near, far) == [3, 2]
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("far_is", ["unreachable", "paused"])
 def test_a_deployment_that_went_down_during_the_acquire_replaces_only_an_unreachable_one(setup, ratequeue_node, far_is):
     near, far = setup(script=[BROKEN, BROKEN]), setup()
@@ -278,7 +282,7 @@ def test_a_deployment_that_went_down_during_the_acquire_replaces_only_an_unreach
     assert requests(near, far) == [2 if far_is == "paused" else 3, 2]
 
 
-@pytest.mark.slow
+@pytest.mark.simulated
 def test_a_wrapped_pool_that_waits_for_a_failing_deployment_moves_to_a_region_that_returns(setup, ratequeue_node):
     near, far = setup(script=[BROKEN, BROKEN]), setup()
     make_global(far)

@@ -150,6 +150,7 @@ def test_a_retry_of_requests_hides_the_chunk(priced):
     assert (settled(s)["requests"], invoice(s)) == (2, (ONE_CALL, 0))
 
 
+@pytest.mark.simulated
 def test_a_stream_that_is_read_after_a_long_pause_frees_its_slot_and_bills_its_usage(priced, monkeypatch):
     monkeypatch.setattr(idle, "IDLE_MAX", 0.1)
     s = priced(latency_s=0.02)

@@ -33,6 +33,8 @@ import ratequeue
 from ratequeue.aio import AsyncClient
 from ratequeue.testing import find_binary
 
+pytestmark = pytest.mark.simulated
+
 FILE = """
 templates:
   tenants: {match: "tenant:*", spend: 0.08/month}
@@ -211,7 +213,6 @@ def cli(cluster: Cluster, *args: str) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.xdist_group("tenants")
 @pytest.mark.parametrize("load", [None, WORST_CASE], ids=["estimated", "worst-case"])
 def test_each_tenant_is_capped_and_billed_as_by_the_provider(
     load: Optional[ratequeue.Load], cluster: Cluster, mock: str, tmp_path: Path

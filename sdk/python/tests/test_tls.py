@@ -32,6 +32,7 @@ def test_both_clients_believe_the_ca_that_they_are_given(tls_node: TlsNode, monk
         pass
 
 
+@pytest.mark.simulated
 def test_errors_say_what_to_do(tls_node: TlsNode, tmp_path: Path) -> None:
     for ca in (None, tls_node.other_ca):
         with (

@@ -124,6 +124,7 @@ def test_reads_every_form_of_response(stats, form):
         assert len(connections) == count
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize(
     ("sent", "message"),
     [
@@ -143,6 +144,7 @@ def test_rejects_an_incomplete_or_invalid_response(stats, sent, message):
     assert not raised.value.no_effect
 
 
+@pytest.mark.simulated
 def test_reports_a_closed_port_and_a_silent_server(stats):
     with pytest.raises(ratequeue.Unavailable, match=r"Cannot connect to .*: Connection refused\.") as raised:
         stats(nowhere(0).replace("127.0.0.1", "localhost"), "r", retry_timeout=0.5)
@@ -178,6 +180,7 @@ def test_verify_takes_what_httpx_takes(stats, tls_node, secured, monkeypatch):
     assert stats(tls_node.url, secured)[0]["held"] == 0
 
 
+@pytest.mark.simulated
 def test_tls_errors_name_the_fix(stats, tls_node, ratequeue_node):
     with responding(WHOLE) as (plain, _):
         cases = [
@@ -190,6 +193,7 @@ def test_tls_errors_name_the_fix(stats, tls_node, ratequeue_node):
             assert raised.value.no_effect
 
 
+@pytest.mark.simulated
 def test_checks_the_host_name(stats, tmp_path, tls_node):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(next(tls_node.ca.parent.glob("node*.crt")), next(tls_node.ca.parent.glob("node*.key")))
@@ -230,7 +234,8 @@ def test_a_cancelled_request_closes_its_connection(loop, tls_node):
                 task.cancel()
                 with pytest.raises(asyncio.CancelledError):
                     await task
-            await asyncio.sleep(0.05)
+            for _ in range(12):
+                await asyncio.sleep(0.005)
             # The loop itself may open a descriptor with its first connection.
             assert len(os.listdir("/proc/self/fd")) <= before + 1
 
@@ -254,6 +259,7 @@ def test_tries_the_next_address_while_one_hangs(loop, ratequeue_node, make, monk
         RUN[loop](run(full.getsockname()))
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("loop", RUN)
 def test_connections_share_a_lookup_unless_it_hangs_or_has_failed(loop, ratequeue_node, make, monkeypatch):
     name, look_up, lookups, is_done = make(), socket.getaddrinfo, [], threading.Event()
@@ -301,6 +307,7 @@ def test_a_connection_that_was_idle_for_too_long_is_not_used(stats, monkeypatch)
         assert list(map(len, connections)) == [2, 1]
 
 
+@pytest.mark.simulated
 def test_one_silent_connection_discards_the_idle_ones():
     async def run(url):
         async with AsyncClient(url, retry_timeout=2) as client:

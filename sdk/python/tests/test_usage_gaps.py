@@ -76,7 +76,7 @@ def test_text_does_not_allow_a_partial_report(client: ratequeue.Client) -> None:
         client.daily_usage(allow_partial="false")  # type: ignore[arg-type]
 
 
-@pytest.mark.slow
+@pytest.mark.simulated
 def test_a_report_without_a_region_fails(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with Cluster(tmp_path, {"eu": 1, "us": 1}) as cluster:
         cluster.start()

@@ -19,6 +19,7 @@ def test_an_acquire_that_is_never_entered_warns_at_its_line(method):
         assert [warning.filename for warning in caught] == [__file__]
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("options", [{}, {"load": -1}, {"on_unavailable": "alow"}])
 def test_an_acquire_that_was_used_or_has_raised_does_not_warn(options, client, make):
     name = make()

@@ -14,7 +14,7 @@ import requests
 from anyio.from_thread import start_blocking_portal
 from cluster import nowhere
 from proxies import proxy
-from waiting import eventually
+from waiting import DEADLINE, eventually
 
 import ratequeue
 from ratequeue._core import log
@@ -165,9 +165,10 @@ def result_of(send):
 def parameters():
     for name, (integration, traits) in INTEGRATIONS.items():
         for case in SUITE["cases"]:
-            # The timeouts of the proxy cannot be shortened.
-            is_slow = name == "proxy" and ("outage" in case or case.get("read") == "abandon")
-            marks = [pytest.mark.slow] * is_slow
+            marks = [pytest.mark.simulated] * ("outage" in case or "read" in case)
+            if name == "proxy" and case.get("read") == "abandon" and "warns" in case["expect"]:
+                # The kernel ends this connection, after PROXY_IDLE_MAX on the real clock.
+                marks = [pytest.mark.slow]
             yield pytest.param(integration, traits, case, id=f"{name}-{case['name']}", marks=marks)
 
 
@@ -194,11 +195,11 @@ def test_wire(integration, traits, case, setup, request, monkeypatch, caplog):
         for _ in range(case.get("times", 1)):
             if results and integration is with_proxy and not {"outage", "read"} & case.keys():
                 # The proxy releases a stream's lease after its client has seen the end.
-                eventually("the last lease is released", lambda: s.stats()["held"] == 0, 10)
+                eventually("the last lease is released", lambda: s.stats()["held"] == 0)
             results.append(result_of(send))
         assert results == expect["results"]
         if "charged" in expect:
-            seconds = 10 + (PROXY_IDLE_MAX * 1.5 if integration is with_proxy and "read" in case else 0)
+            seconds = DEADLINE + (PROXY_IDLE_MAX * 1.5 if integration is with_proxy and "read" in case else 0)
             eventually("the leases are released", lambda: s.stats()["held"] == 0, seconds)
             assert s.charged() == expect["charged"]
 

@@ -140,6 +140,7 @@ def test_a_call_is_charged_its_usage_and_sent_unchanged(sdk: Sdk, setup: NewSetu
     sdk.run(s, test)
 
 
+@pytest.mark.simulated
 @each_sdk
 def test_a_stream_holds_its_lease_until_it_ends(sdk: Sdk, setup: NewSetup) -> None:
     s = setup(latency_s=0.1)
@@ -166,6 +167,7 @@ def test_each_retry_of_the_sdk_takes_a_lease(sdk: Sdk, setup: NewSetup) -> None:
     sdk.run(s, test)
 
 
+@pytest.mark.simulated
 @each_sdk
 def test_a_queue_timeout_reaches_the_application_once(sdk: Sdk, setup: NewSetup) -> None:
     s = setup(quota=1)
@@ -186,6 +188,7 @@ def test_a_queue_timeout_reaches_the_application_once(sdk: Sdk, setup: NewSetup)
     sdk.run(s, test, timeout=0.05, load=load)
 
 
+@pytest.mark.simulated
 def test_a_stream_that_is_closed_early_keeps_its_charge(setup: NewSetup) -> None:
     s = setup(latency_s=20)
     with s.wrap(SDKS["openai"].make(s.url)) as client, chat(client, True) as stream:
@@ -194,6 +197,7 @@ def test_a_stream_that_is_closed_early_keeps_its_charge(setup: NewSetup) -> None
     assert s.charged() == {**ONE_CALL, "output": 100}
 
 
+@pytest.mark.simulated
 def test_time_in_the_queue_is_not_part_of_the_http_timeout(setup: NewSetup) -> None:
     s = setup()
     s.client.resources.put(
@@ -226,6 +230,7 @@ def test_a_request_that_generates_nothing(setup: NewSetup) -> None:
     assert s.charged() == {"requests": 2, "input": 0, "output": 0}
 
 
+@pytest.mark.simulated
 def test_dropping_either_client_leaves_the_other_connected(setup: NewSetup) -> None:
     s = setup(latency_s=0.2)
     for keep in (0, 1):
@@ -358,6 +363,7 @@ def retrying_session(s: Setup, how: str) -> Any:
     return session
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("how", ["wrap", "adapter"])
 def test_each_retry_of_urllib3_takes_a_lease(setup: NewSetup, how: str) -> None:
     s = setup(quota=4, script=[BUSY, BUSY, {"status": 200}, BUSY, BUSY])
@@ -374,6 +380,7 @@ def test_each_retry_of_urllib3_takes_a_lease(setup: NewSetup, how: str) -> None:
     assert s.charged()["requests"] == 6
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("kind", [httpx.Client, openai.DefaultHttpxClient])
 def test_the_transport_inside_the_openai_sdk(kind: Any, setup: NewSetup) -> None:
     s = setup(quota=1)
@@ -405,6 +412,7 @@ def test_the_transport_honors_the_proxy_variables(mock: str, setup: NewSetup, mo
     assert (s.account.counts()["proxied"], s.charged()) == (1, {"calls": 1})
 
 
+@pytest.mark.simulated
 def test_a_cancelled_request_releases_its_lease(setup: NewSetup) -> None:
     s = setup(latency_s=20)
 
@@ -472,6 +480,7 @@ def test_a_429_that_urllib3_retries_pauses_the_resource(setup: NewSetup) -> None
     assert (raised.value.code, s.account.counts()["requests"]) == ("paused", 1)
 
 
+@pytest.mark.simulated
 def test_headers_are_reported_while_the_stream_is_open(setup: NewSetup) -> None:
     s = setup(limits={"input": 5000, "output": 2100}, latency_s=20)
     limits: Any = {

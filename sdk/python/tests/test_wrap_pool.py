@@ -121,6 +121,7 @@ def test_retries_are_bounded_and_a_client_error_is_not_retried(setup):
         assert requests(*both) == [4, 3]
 
 
+@pytest.mark.simulated
 def test_a_request_returns_to_a_failed_deployment_if_the_others_are_paused(setup):
     flaky, paused = setup(script=[BROKEN]), setup()
     paused.client.resources.pause(paused.name)

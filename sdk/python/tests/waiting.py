@@ -5,9 +5,15 @@ from __future__ import annotations
 import time
 from typing import Callable
 
+from virtual_clock import IS_VIRTUAL
 
-def eventually(what: str, true: Callable[[], bool], seconds: float = 10.0) -> None:
-    deadline = time.monotonic() + seconds
+DEADLINE = 10.0 if IS_VIRTUAL else 25.0
+"""Seconds to wait. After 30 s, the client would release an idle response in any case."""
+
+
+def eventually(what: str, true: Callable[[], bool], seconds: float = DEADLINE) -> None:
+    start = time.monotonic()
     while not true():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.01)
+        waited = time.monotonic() - start
+        assert waited < seconds, what
+        time.sleep(max(0.01, waited / 50))

@@ -96,7 +96,9 @@ def pause(s, seconds, _):
     s.client.resources.pause(s.name, seconds)
 
 
-@pytest.mark.parametrize("case", SCRIPTS)
+@pytest.mark.parametrize(
+    "case", [pytest.param(each, marks=[pytest.mark.simulated] * (each == "timeout")) for each in SCRIPTS]
+)
 @pytest.mark.parametrize("name", NAMES)
 def test_install_changes_nothing(name, case, setup):
     s = setup()
@@ -143,6 +145,7 @@ def test_an_error_of_ratequeue_is_raised_as_it_is(name, setup):
             assert programs.run(name, s.url) is error
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("name", [name for name in NAMES if "boto" in name])
 def test_a_file_is_signed_after_its_wait(name, setup):
     s, signed = setup(script=[OK]), []
