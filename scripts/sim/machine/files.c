@@ -4,6 +4,7 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
@@ -97,12 +98,28 @@ PUBLIC int epoll_ctl(int set, int what, int file, struct epoll_event *event) {
   return (int)told(result);
 }
 
+/* A blocking write to a pipe. The kernel would wait for the reader, which cannot run, so each piece is one that fits. */
+static ssize_t fill_pipe(int file, const struct iovec *parts, int count) {
+  struct pollfd polled = {file, POLLOUT, 0};
+  ssize_t total = 0;
+  for (int p = 0; p < count; p++)
+    for (size_t at = 0, size = parts[p].iov_len; at < size;) {
+      while (poll_until(&polled, 1, machine->now + MS) <= 0) continue;
+      long written = SYS(SYS_write, file, (char *)parts[p].iov_base + at, size - at < PIPE_BUF ? size - at : PIPE_BUF, 0, 0, 0);
+      if (written < 0) return total ? total : told(written);
+      at += (size_t)written, total += written;
+      touch(ANY, ANY);
+    }
+  return total;
+}
+
 static ssize_t write_parts(int file, const struct iovec *parts, int count) {
   struct stat stat;
   long known = SYS(SYS_fstat, file, &stat, 0, 0, 0, 0);
   if (known < 0) return told(known);
   if (S_ISSOCK(stat.st_mode)) return put(file, parts, count, MSG_NOSIGNAL);
   if (S_ISREG(stat.st_mode)) return put_to_disk(file, parts, count, -1);
+  if (S_ISFIFO(stat.st_mode) && !(SYS(SYS_fcntl, file, F_GETFL, 0, 0, 0, 0) & O_NONBLOCK)) return fill_pipe(file, parts, count);
   until_ready(file, POLLOUT);
   long written = SYS(SYS_writev, file, parts, count, 0, 0, 0);
   /* What is no pipe and no file wakes a thread of this process. */
