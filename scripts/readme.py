@@ -40,7 +40,7 @@ LEFT_OUT = {"make test"}
 
 START_SECONDS = 120
 STOP_SECONDS = 60
-BLOCK_SECONDS = 180
+BLOCK_SECONDS = 600
 END = "--- end of block"
 
 # What may differ from what is shown, and how: leases, for their ids have a log index in them; of JSON what depends on how fast
@@ -149,7 +149,8 @@ class Shell:
         file.write_text(in_background(block.text))
         how = f"python3 {file}" if block.kind == "python" else f". {file}"
         assert self.process.stdin and self.process.stdout
-        self.process.stdin.write(f"{how} </dev/null\necho\necho '{END}'\n")
+        # The simulator does not notice what a builtin of the shell prints.
+        self.process.stdin.write(f"{how} </dev/null\necho\nenv echo '{END}'\n")
         self.process.stdin.flush()
 
         said = []
@@ -228,10 +229,9 @@ def fetch_wheels() -> None:
     if done.exists() and done.read_text() == wanted:
         return
     shutil.rmtree(WHEELS, ignore_errors=True)
-    with tempfile.TemporaryDirectory() as scratch:
-        subprocess.run([sys.executable, "-m", "venv", scratch], check=True)
-        pip = [f"{scratch}/bin/python", "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
-        subprocess.run([*pip, "--dest", str(WHEELS), "-c", str(constraints), str(constraints.parent), "hatchling", "openai"], check=True)
+    subprocess.run([constraints.parent / "install.sh"], check=True)
+    pip = [constraints.parent / ".venv/bin/python", "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
+    subprocess.run([*pip, "--dest", str(WHEELS), "-c", str(constraints), str(constraints.parent), "hatchling", "openai"], check=True)
     done.write_text(wanted)
 
 
@@ -275,6 +275,8 @@ def main() -> int:
     settings = {name: value for name, value in os.environ.items() if not name.startswith(("RATEQUEUE_", "PIP_"))}
     env = {**settings, "CARGO": "true", "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(WHEELS), "PIP_CONFIG_FILE": os.devnull}
     env.pop("MAKEFLAGS", None)
+    # Only the modules that a page imports are compiled.
+    env |= {"PIP_COMPILE": "0", "PYTHONDONTWRITEBYTECODE": ""}
     # The OpenAI example talks to the mock provider.
     provider = subprocess.Popen([sys.executable, ROOT / "sdk/conformance/mock_provider.py"], stdout=subprocess.PIPE, text=True)
     atexit.register(provider.terminate)

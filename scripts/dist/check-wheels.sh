@@ -14,7 +14,8 @@ client=("$root"/target/dist/out/ratequeue-*.whl)
 venv/bin/pip install --quiet --disable-pip-version-check --no-compile -c "$root/sdk/python/constraints.txt" \
   "${client[0]}[server]" "$root"/target/dist/out/ratequeue_server-*.whl openai pytest
 
-env -i "PATH=$work/venv/bin:/usr/bin:/bin" python -B -m pytest -q -p no:cacheprovider \
+# The simulator cannot run the static binary.
+env -i "PATH=$work/venv/bin:/usr/bin:/bin" RATEQUEUE_TEST_CLOCK=real python -B -m pytest -q -p no:cacheprovider \
   "$root/tests/docs/test_examples.py" -k README.md
 echo "ok      wheels: the examples of the READMEs run"
 

@@ -46,7 +46,6 @@ class Reader:
         self.env = {
             "PATH": os.pathsep.join([str(clone), str(Path(sys.executable).parent), os.environ["PATH"]]),
             "OTEL_SDK_DISABLED": "true",
-            "PYTHONDONTWRITEBYTECODE": "1",
             # The page relies on the default of this variable.
             "RATEQUEUE_URL": self.url("7600"),
             # The mock forwards nothing, so an SDK that ignored its base URL could not leave the machine.

@@ -9,7 +9,7 @@ from launcher import LocalCluster
 from manual import CLUSTER_SECTION, ROOT
 
 
-@pytest.mark.slow
+@pytest.mark.simulated
 def test_a_healthy_cluster_and_a_stopped_node(binary, tmp_path):
     (tmp_path / "ratequeue").symlink_to(binary)
     with LocalCluster(binary, tmp_path) as cluster:

@@ -35,9 +35,14 @@ PAGES = {
     "docs/clients/protocol.md": 0,
     "sdk/python/README.md": 1,
 }
+# This page has `ratequeue acquire` forward a signal, by a system call that the simulator does not see.
+ON_THE_REAL_CLOCK = {"docs/clients/command-line.md"}
 
 
-@pytest.mark.parametrize(("page", "requests"), PAGES.items())
+@pytest.mark.parametrize(
+    ("page", "requests"),
+    [pytest.param(*each, marks=[pytest.mark.simulated] * (each[0] not in ON_THE_REAL_CLOCK)) for each in PAGES.items()],
+)
 def test_the_examples_run(page, requests, node, account, shell, free_port):
     blocks = local_blocks(page, node, account, free_port)
     assert blocks

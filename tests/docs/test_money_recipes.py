@@ -126,6 +126,7 @@ def test_a_tenant_with_a_new_cap_gets_another_notice(shell: readme.Shell, node: 
     assert shell.run(script).strip() == "tenant:acme has used 80%"
 
 
+@pytest.mark.simulated
 def test_a_renewal_lifts_the_cap_of_only_that_customer(example: Example, shell: readme.Shell, node: Node) -> None:
     shell.run(example(RECIPES, "cat > credit.yaml"))
     with ratequeue.Client(node.url) as client:
@@ -142,6 +143,7 @@ def test_a_renewal_lifts_the_cap_of_only_that_customer(example: Example, shell: 
 
 
 @pytest.mark.slow
+@pytest.mark.simulated
 @pytest.mark.usefixtures("tenants")
 @pytest.mark.parametrize(("output", "served", "spend"), [(20, 100, 20_300), (4_000, 3, 120_009)])
 def test_a_burst_ends_as_the_page_says(

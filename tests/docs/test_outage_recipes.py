@@ -6,7 +6,7 @@ import readme
 import terminal
 from manual import ROOT
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.simulated]
 
 RECIPES = "docs/recipes.md"
 OUTAGE_S = 10

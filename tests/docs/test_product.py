@@ -18,6 +18,7 @@ def sh(reader: Reader, command: str, output: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.simulated
 def test_the_product_runs(binary: Path, tmp_path: Path) -> None:
     with (
         contextlib.closing(Reader("docs/product.md", binary, tmp_path)) as reader,

@@ -7,7 +7,7 @@ import ratequeue
 import readme
 from manual import local_blocks
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.simulated]
 
 RECIPES = "docs/recipes.md"
 

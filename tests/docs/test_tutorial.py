@@ -34,6 +34,7 @@ def by_tenant(output: str) -> str:
 
 
 @pytest.mark.slow
+@pytest.mark.simulated
 def test_the_tutorial_runs(binary: Path, tmp_path: Path) -> None:
     with contextlib.closing(TutorialReader(binary, tmp_path)) as reader:
         assert not any(re.search(r"https?://(?!127\.0\.0\.1:)", block.text) for block in reader.blocks)
