@@ -60,7 +60,7 @@ def _is_marked(item: pytest.Item) -> bool:
 
 
 class _Inside:
-    """The hooks of the simulated process: runs the tests that the other process has listed, and records their reports."""
+    """The hooks of the simulated process: runs the listed tests, and records their reports."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory

@@ -78,6 +78,7 @@ def play(seed, data, count, crowd):
     return player.outcomes
 
 
+@pytest.mark.simulated
 def test_short(tmp_path):
     runs = [(1, 200, 0), (2, 200, 0), (4, 200, 0), (6, 60, 2000)]
     outcomes = sum((play(seed, tmp_path / str(seed), count, crowd) for seed, count, crowd in runs), Counter())

@@ -35,9 +35,14 @@ _numbers = itertools.count()
 signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
+# Importing the SDKs takes a quarter less time without the garbage collector.
+gc.disable()
+
+
 def pytest_collection_finish() -> None:
-    # So that a collection after each test looks at little.
+    # The garbage collection after each test then skips all that was imported.
     gc.freeze()
+    gc.enable()
 
 
 @pytest.fixture(autouse=True)
