@@ -110,6 +110,7 @@ typedef struct {
 
 extern Machine *machine;
 extern const char *machine_file;
+extern int has_children;  /* this process has started another */
 extern int me;            /* this process */
 extern __thread int self; /* this thread; none before it takes part, and after */
 extern File file_of[FILES];

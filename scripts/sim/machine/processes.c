@@ -17,6 +17,7 @@
 #define END_OF_PROCESS (1ULL << 62)
 
 const char *machine_file;
+int has_children;
 
 int process_of(pid_t pid) {
   for (int p = machine->processes - 1; p >= 0; p--)
@@ -135,6 +136,7 @@ PUBLIC void abort(void) {
 
 /* Until the program of a new process takes part, or the process has ended before. */
 static void await_program(pid_t pid) {
+  has_children = 1;
   while (__atomic_load_n(&machine->arrived, __ATOMIC_ACQUIRE) != pid) {
     siginfo_t ended = {0};
     if (SYS(SYS_waitid, P_PID, pid, &ended, WEXITED | WNOHANG | WNOWAIT, NULL, 0) < 0 || ended.si_pid == pid) return;

@@ -4,6 +4,7 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <linux/futex.h>
+#include <signal.h>
 #include <sys/syscall.h>
 
 /* What a wait is for, if not for a word in memory. */
@@ -17,7 +18,8 @@
 #define BUSY_POLLS_MAX 100
 
 static pthread_key_t at_end;
-static int busy_polls;
+static int busy_polls, is_deferring;
+static const uint64_t CHILD_SIGNAL = 1ULL << (SIGCHLD - 1);
 
 static int may_run(const Thread *thread) {
   return thread->state == READY && (thread->is_wire || !machine->process[thread->process].stands_still);
@@ -65,14 +67,30 @@ void wait_for_turn(void) {
   if (machine->leaving) see_off();
 }
 
+/* The kernel sends SIGCHLD while another process runs. Its handler would use the machine out of turn, so the signal is blocked
+   until a thread of this process continues. */
+static void defer_child_signal(void) {
+  uint64_t before;
+  if (!has_children || is_deferring) return;
+  SYS(SYS_rt_sigprocmask, SIG_BLOCK, &CHILD_SIGNAL, &before, sizeof before, 0, 0);
+  is_deferring = !(before & CHILD_SIGNAL);
+}
+
+static void take_child_signal(void) {
+  if (!is_deferring) return;
+  is_deferring = 0;
+  SYS(SYS_rt_sigprocmask, SIG_UNBLOCK, &CHILD_SIGNAL, NULL, sizeof CHILD_SIGNAL, 0, 0);
+}
+
 /* Lets another thread run, which may be this one again. */
 void pass(void) {
   busy_polls = 0;
   draw_next();
   while (machine->runs != self) {
     if (machine->thread[machine->runs].process == me) go_over(machine->runs), send_home();
-    else give_turn(), wait_for_turn();
+    else defer_child_signal(), give_turn(), wait_for_turn();
   }
+  take_child_signal();
   if (machine->process[me].signals && machine->process[me].first == self) take_signals();
 }
 
@@ -148,6 +166,7 @@ static void *begin(void *given) {
   self = begin.thread;
   pthread_setspecific(at_end, (void *)ROUNDS);
   lend();
+  take_child_signal();
   return begin.run(begin.argument);
 }
 
