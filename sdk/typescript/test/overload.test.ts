@@ -5,7 +5,7 @@ import { json } from "node:stream/consumers";
 import { describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type AcquireOptions, type RateQueue, Rejected, Unavailable, WaitTimeout } from "../src/index.js";
-import { bound } from "./clock.js";
+import { bound, IS_VIRTUAL } from "./clock.js";
 import { conformance, connect, NOWHERE, serve, until } from "./harness.js";
 import { playReply } from "./scripted.js";
 
@@ -102,6 +102,9 @@ async function play(t: TestContext, { expect, ...each }: Case): Promise<void> {
   assertWithin("ms", performance.now() - began, [leastMs, bound(mostMs)]);
   nodes.seenAt = performance.now();
   if (expect.next) assert.equal(await outcomeOf(rq, { ...options, idempotencyKey: NEXT_KEY }), expect.next);
+  // On the real clock, a silence may be the machine's own.
+  const hasArrived = (kind: Kind, count = 0) => IS_VIRTUAL || nodes.of(kind).length >= count;
+  await until(() => hasArrived("cleanup", expect.cleanups) && hasArrived("release", expect.releases));
   await until(() => performance.now() - nodes.seenAt > QUIET_MS);
 
   const [attempts, cleanups] = [nodes.of("acquire"), nodes.of("cleanup")];

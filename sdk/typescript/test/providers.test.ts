@@ -250,8 +250,10 @@ test("limits cap an estimate", () => {
 
 test("a rejection caps an estimate for a minute", (t) => {
   let skippedMs = 0;
-  const real = performance.now.bind(performance);
-  t.mock.method(performance, "now", () => real() + skippedMs);
+  for (const clock of [performance, Date]) {
+    const start = Math.ceil(clock.now());
+    t.mock.method(clock, "now", () => start + skippedMs);
+  }
   for (const each of cases.too_large) {
     const estimates = new Estimates();
     estimates.noteRejection(each, each.load);

@@ -1,5 +1,6 @@
 /** The differential test on the oldest and the newest SDKs, and beside other libraries that hook requests. */
 
+import "../clock.js";
 import { copyFileSync, mkdirSync } from "node:fs";
 import { test } from "node:test";
 import { compare, NEWEST_SDKS } from "../differential.js";
