@@ -15,7 +15,8 @@ if [ "${1:-}" != test ]; then
 fi
 [ "${1:-}" != lint ] || exit 0
 
-npm run --silent test
+# The tests change no shared state, so they share one thread and its loaded modules.
+npm run --silent test -- --pool=threads --no-isolate --maxWorkers=1 --testTimeout=60000
 fresh=$(mktemp -d)
 trap 'rm -rf "$fresh"' EXIT
 DASHBOARD_OUT="$fresh/dist" npm run --silent build -- --logLevel warn

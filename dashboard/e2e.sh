@@ -7,7 +7,8 @@ cd "$(dirname "$0")"
 
 say() { printf 'e2e: %s\n' "$*" >&2; }
 
-export CHROMIUM=${CHROMIUM:-/usr/bin/chromium}
+# The headless shell opens no window for a page, and so needs a third less CPU time.
+export CHROMIUM=${CHROMIUM:-$(command -v chromium-headless-shell || echo /usr/bin/chromium)}
 if [ ! -x "$CHROMIUM" ]; then
   if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
     say "installing chromium"
@@ -35,4 +36,4 @@ export RATEQUEUE_BINARY="$work/ratequeue"
 ./install.sh
 # One test runs the Python code that the dashboard shows.
 ../sdk/python/install.sh
-npx playwright test "$@"
+node_modules/.bin/playwright test "$@"

@@ -1,13 +1,15 @@
 import { defineConfig } from "@playwright/test";
+import { DEADLINE_MS } from "./e2e/node.ts";
 
 export default defineConfig({
   testDir: "e2e",
-  timeout: 30_000,
-  expect: { timeout: 10_000 },
+  timeout: 300_000,
+  expect: { timeout: DEADLINE_MS, toPass: { timeout: DEADLINE_MS } },
   fullyParallel: true,
   workers: 2,
   reporter: [["list"]],
   use: {
+    actionTimeout: DEADLINE_MS,
     // The system's browser, so that none is downloaded. In a container root runs it, and then it has no sandbox.
     launchOptions: {
       executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium",

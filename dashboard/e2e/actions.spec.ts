@@ -79,7 +79,7 @@ test("neither Pause nor Resume ends a pause that the page did not show", async (
   await button(page, "Pause").hover();
   await page.mouse.down({ clickCount: 2 });
   await page.mouse.up({ clickCount: 2 });
-  await button(page, "Dismiss").click({ timeout: 5_000 });
+  await button(page, "Dismiss").click();
   await expect(page.getByRole("dialog")).toHaveCount(0);
 });
 

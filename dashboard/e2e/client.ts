@@ -1,7 +1,7 @@
 // What workers do, in as few words as the tests need.
 
 import type { Load } from "../src/api/types.ts";
-import { soon } from "./node.ts";
+import { DEADLINE_MS, soon } from "./node.ts";
 
 export interface Held {
   id: string;
@@ -23,8 +23,6 @@ interface Options {
   signal?: AbortSignal;
 }
 
-/** Longer than it takes to elect a leader. */
-const PATIENCE_MS = 20_000;
 const BATCH = 100;
 
 /** A call, repeated with its key while the cluster can not decide it: on a busy machine that happens for a moment. */
@@ -35,7 +33,7 @@ async function send(url: string, method: string, body: unknown, options: Options
     ...(options.apiKey && { authorization: `Bearer ${options.apiKey}` }),
   };
   const init = { method, headers, body: JSON.stringify(body), signal: options.signal ?? null };
-  for (const end = Date.now() + PATIENCE_MS; ; await soon()) {
+  for (const end = Date.now() + DEADLINE_MS; ; await soon()) {
     const answer = await fetch(url, init);
     if (answer.status !== 503 || Date.now() > end) return answer;
   }
@@ -64,6 +62,19 @@ export class Worker {
     const failed = body.items.find((item) => "code" in item);
     if (failed) throw new Error(JSON.stringify(failed));
     return body.items;
+  }
+
+  /** Long-polls a waiting lease in the background. Otherwise its place would end in 15 s, and its grant in 5 s. */
+  #attend(lease: Held): Held {
+    if (lease.state === "waiting") {
+      const url = `${this.url}/v1/leases/${encodeURIComponent(lease.id)}?wait_ms=20000`;
+      this.#send(url, "GET", undefined)
+        .then(read<Held>)
+        .then((latest) => this.#attend(latest))
+        // The lease or its node has ended.
+        .catch(() => {});
+    }
+    return lease;
   }
 
   #resource(name: string, rest = ""): string {
@@ -100,9 +111,8 @@ export class Worker {
 
   /** Joins the queues of a pool without waiting for the grant. */
   async acquireAny(names: string[]): Promise<Held> {
-    return read(
-      await this.#send(`${this.url}/v1/acquire`, "POST", { any_of: names, wait_ms: 60_000, hold_ms: 0 }),
-    );
+    const body = { any_of: names, wait_ms: 60_000, hold_ms: 0 };
+    return this.#attend(await read(await this.#send(`${this.url}/v1/acquire`, "POST", body)));
   }
 
   /** Deletes every template and resource, with the leases that wait for it. */
@@ -123,7 +133,7 @@ export class Worker {
   /** Acquires, and comes back at once with a place in the queue when it does not fit. */
   async acquire(name: string, more: Call = {}): Promise<Held> {
     const body = { wait_ms: 60_000, hold_ms: 0, ...more };
-    return read(await this.#send(this.#resource(name, "/acquire"), "POST", body));
+    return this.#attend(await read(await this.#send(this.#resource(name, "/acquire"), "POST", body)));
   }
 
   /** Acquires, and comes back once it is granted. */

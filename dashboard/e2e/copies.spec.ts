@@ -9,8 +9,6 @@ import { type Node, startCluster } from "./node.ts";
 import { LOAD, MODEL_LIMITS, MODEL_SETTINGS, spend, spendPerMonth } from "./tenants.ts";
 
 const COPIED = { placement: "global", regional_copies: true };
-/** The count of the last hour has buckets of 10 s, and a report is overdue after 10 s. */
-const SLOW = { timeout: 25_000 };
 
 async function edit(page: Page, change: () => Promise<unknown>): Promise<void> {
   await page.getByRole("button", { name: "Edit", exact: true }).click();
@@ -23,7 +21,6 @@ test("three regions share a budget: its row, its usage, its rejections and overd
   page,
   context,
 }) => {
-  test.slow();
   const network = new Network(() => 20);
   const cluster = await startCluster("e2e", ["eu", "us", "ap"], { network });
   try {
@@ -84,9 +81,9 @@ test("three regions share a budget: its row, its usage, its rejections and overd
       await expect(figure(page, "reports")).toHaveText(/^Overdue: us does not respond[^:]*$/);
       await expect(figure(page, "used")).toHaveText("8.00");
       expect(await violations(page)).toEqual([]);
-      await expect(figure(far, "reports")).toContainText(/lacks what us has granted in the last \d+ s/, SLOW);
+      await expect(figure(far, "reports")).toContainText(/lacks what us has granted in the last \d+ s/);
       await far.close();
-      await expect(figure(page, "rejected")).toHaveText("2", SLOW);
+      await expect(figure(page, "rejected")).toHaveText("2");
     });
 
     await test.step("the late report arrives after the partition", async () => {

@@ -2,14 +2,16 @@
 
 import { execFileSync } from "node:child_process";
 import { mkdir, writeFile } from "node:fs/promises";
+import type { Page } from "@playwright/test";
 import type { StatsRange } from "../src/api/types.ts";
 import { perMinute, slots, Worker } from "./client.ts";
+import { pauseClock, within } from "./clock.ts";
 import { button, cell, expect, live, resourceUrl, row, test } from "./fixtures.ts";
-import { devNode, type Node, until } from "./node.ts";
+import { DEADLINE_MS, devNode, type Node, until } from "./node.ts";
 import { MODEL_SETTINGS, spendPerMonth } from "./tenants.ts";
 
 /** The time in which a page shows a change of health. */
-const PROMPTLY = { timeout: 5_000 };
+const PROMPTLY_MS = 5_000;
 
 test("rows that are filtered out or on another page are current when they appear", async ({
   page,
@@ -42,20 +44,25 @@ test("rows that are filtered out or on another page are current when they appear
 
 test("rows keep their order under the pointer, but not for long", async ({ page, worker, home }) => {
   for (const name of ["first", "second"]) await worker.put(name, slots(1));
+  await page.clock.install();
   await page.goto(home);
+  await row(page, "first").waitFor();
+  await pauseClock(page);
+  // The list listens to the pointer from its next frame on.
+  await page.clock.runFor(250);
   await row(page, "first").hover();
   await worker.acquire("second");
   const names = page.locator("[data-resource] a");
   await expect(async () => {
     await row(page, "first").hover();
+    await page.clock.runFor(100);
     expect(await cell(page, "second", "held").textContent()).toBe("1");
   }).toPass({ intervals: [100] });
   expect(await names.allTextContents()).toEqual(["first", "second"]);
-  await expect(names).toHaveText(["second", "first"]);
+  await within(page, 10_000, () => expect(names).toHaveText(["second", "first"]));
 });
 
-test("rejections count only for the time that was recorded", { tag: "@release" }, async ({ page }) => {
-  test.slow();
+test("rejections count only for the time that was recorded", { tag: "@nightly" }, async ({ page }) => {
   const cluster = await devNode();
   try {
     const [node] = cluster.nodes as [Node];
@@ -81,7 +88,7 @@ test("rejections count only for the time that was recorded", { tag: "@release" }
     const rejectedAt = Date.now();
     const reject = () => expect(worker.acquire("model", { lane, load: 1_000 })).rejects.toThrow("Budget");
     for (let i = 0; i < 7; i++) await reject();
-    await expect(figure).toHaveText(/^Rejected since .*\d$/, { timeout: 40_000 });
+    await expect(figure).toHaveText(/^Rejected since .*\d$/, { timeout: 2 * DEADLINE_MS });
     const since = /\d\d:\d\d:\d\d/.exec((await figure.locator("dt").textContent()) ?? "")?.[0];
     const sinceMs = Date.parse(`${new Date().toDateString()} ${since}`);
     expect(sinceMs).toBeGreaterThanOrEqual(rejectedAt - 2_000);
@@ -107,7 +114,8 @@ test("every page of a frozen node is marked as old, until the node runs again", 
   const [node] = cluster.nodes as [Node];
   try {
     await new Worker(node.url).put("render", slots(1));
-    const pages = [];
+    await context.clock.install();
+    const pages: Page[] = [];
     for (const view of ["", "r/render", "templates", "cluster"]) {
       const page = await context.newPage();
       await page.setViewportSize({ width: 400, height: 500 });
@@ -116,9 +124,9 @@ test("every page of a frozen node is marked as old, until the node runs again", 
       pages.push(page);
     }
     node.process.kill("SIGSTOP");
-    // The next read is due within 2 s, and overdue 3 s later. Four pages need time to paint.
-    await Promise.all(
-      pages.map((page) => expect(page.locator("main")).toHaveClass("stale", { timeout: 7_000 })),
+    // The next read is due within 2 s, and overdue 3 s later.
+    await within(pages[0] as Page, 7_000, () =>
+      Promise.all(pages.map((page) => expect(page.locator("main")).toHaveClass("stale"))),
     );
     for (const page of pages) await expect(page.locator(".banner")).toContainText("The last update was at");
     node.process.kill("SIGCONT");
@@ -129,7 +137,6 @@ test("every page of a frozen node is marked as old, until the node runs again", 
 });
 
 test("an overload shows on the cards of both pages", async ({ page, context }, info) => {
-  test.slow();
   // With this library and these settings, the node takes 10 ms for each request.
   const [library, settings] = [info.outputPath("slowdown.so"), info.outputPath("slowdown")];
   await mkdir(info.outputDir, { recursive: true });
@@ -140,12 +147,13 @@ test("an overload shows on the cards of both pages", async ({ page, context }, i
     SLOWDOWN_FILE: settings,
     TOKIO_WORKER_THREADS: "1",
   });
-  let surgeEnd = Date.now() + 60_000;
+  let surgeEnd = Date.now() + 4 * DEADLINE_MS;
   try {
     const [node] = cluster.nodes as [Node];
     test.skip(!node.hasLoaded(library), "a static binary");
     const worker = new Worker(node.url);
     await worker.put("r", perMinute("rpm", 1_000_000));
+    await context.clock.install();
     const second = await context.newPage();
     await Promise.all([page.goto(cluster.page(node)), second.goto(`${cluster.page(node)}/#/cluster`)]);
     await expect(second.locator(".node-state")).toHaveText("Healthy");
@@ -156,13 +164,15 @@ test("an overload shows on the cards of both pages", async ({ page, context }, i
     };
     for (let i = 0; i < 300; i++) void call();
     await node.says(/this node is overloaded/);
-    await Promise.all([
-      expect(page.locator(".region.bad")).toContainText("1 unhealthy", PROMPTLY),
-      expect(second.locator(".node-state")).toContainText(/overloaded/i, PROMPTLY),
-      ...[page, second].map((one) =>
-        expect(one.getByRole("region", { name: "Notices" })).toContainText("is overloaded", PROMPTLY),
-      ),
-    ]);
+    await within(page, PROMPTLY_MS, () =>
+      Promise.all([
+        expect(page.locator(".region.bad")).toContainText("1 unhealthy"),
+        expect(second.locator(".node-state")).toContainText(/overloaded/i),
+        ...[page, second].map((one) =>
+          expect(one.getByRole("region", { name: "Notices" })).toContainText("is overloaded"),
+        ),
+      ]),
+    );
   } finally {
     surgeEnd = 0;
     await cluster.end();

@@ -33,7 +33,7 @@ test("the overview leads to a budget that rejects requests", async ({ page, work
   await expect(async () => {
     await reject();
     expect(await charted.getAttribute("aria-label")).toMatch(/most [1-9]/);
-  }).toPass({ timeout: 20_000 });
+  }).toPass();
 });
 
 test("search finds an idle tenant by its id or its full name", async ({ page }) => {
@@ -78,5 +78,5 @@ test("Wait shows the oldest waiter, even if it is not the next one", async ({ pa
     expect(await row(page, "starved").locator('[data-figure="wait"]').textContent()).toMatch(
       /^([4-9]|\d\d)(\.\d+)? s$/,
     );
-  }).toPass({ intervals: [200], timeout: 20_000 });
+  }).toPass({ intervals: [200] });
 });

@@ -157,9 +157,7 @@ test("a report that reaches the page bound says that it is incomplete", async ({
     route.continue({ url: route.request().url().replace("limit=1000", "limit=1") }),
   );
   await page.goto(`${home}/#/usage?prefix=${prefix}`);
-  await expect(page.getByRole("alert")).toContainText(`first 100 rows, up to lane c199 of ${prefix}a`, {
-    timeout: 25_000,
-  });
+  await expect(page.getByRole("alert")).toContainText(`first 100 rows, up to lane c199 of ${prefix}a`);
   await expect(total(page)).toHaveText("at least 350.00");
 });
 
@@ -197,7 +195,6 @@ test("a key with a narrow scope sees its part, and is told so", async ({ page })
 });
 
 test("an unreachable region is named, and the totals become lower bounds", async ({ page }) => {
-  test.slow();
   const cluster = await threeNodes("e2e", ["eu", "us", "ap"]);
   try {
     const [eu, us] = cluster.nodes as [Node, Node];

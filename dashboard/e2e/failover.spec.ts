@@ -20,7 +20,6 @@ async function depthAt(node: Node, name: string): Promise<number> {
 
 // The fixture's node is not asked for: these tests have three of their own.
 test("a leader dies, and the page goes on by itself; its own node dies and comes back", async ({ page }) => {
-  test.setTimeout(60_000);
   const cluster = await threeNodes();
   try {
     const [first] = cluster.nodes as [Node];

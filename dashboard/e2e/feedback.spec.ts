@@ -1,5 +1,5 @@
 import { perMinute, slots } from "./client.ts";
-import { curlScript, expect, live, resourceUrl, row, shell, test } from "./fixtures.ts";
+import { curlScript, expect, live, resourceUrl, row, shell, test, watch } from "./fixtures.ts";
 
 test("the buttons pause and resume a resource", async ({ page, worker, home }) => {
   await worker.put("paused", slots(5));
@@ -15,13 +15,20 @@ test("the buttons pause and resume a resource", async ({ page, worker, home }) =
   await expect(page.getByTestId("blocks")).toContainText("No limit is full");
 });
 
-test("a provider's 429, timeouts and usage are shown", async ({ page, worker, home }) => {
+test("a provider's 429, timeouts and usage are shown", async ({ page, worker, home, complaints }) => {
   await worker.put("throttled", perMinute("tpm", 90_000));
-  await page.goto(home);
-  await live(page);
+  const charts = await page.context().newPage();
+  watch(charts, complaints);
+  await Promise.all([page.goto(home), charts.goto(resourceUrl(home, "throttled"))]);
+  await Promise.all([live(page), live(charts)]);
   const lease = await worker.acquire("throttled", { load: 2_000 });
   await worker.release(lease.id, { used: 500, outcome: "throttled", retry_after_ms: 60_000 });
   await worker.acquire("throttled", { wait_ms: 200 });
+
+  // The legend covers only the last ten seconds, so its page is open already.
+  const load = charts.getByRole("group", { name: "Load per minute" });
+  await expect(load.locator(".legend")).toHaveText(/reserved [1-9].*used [1-9]/);
+  await charts.close();
 
   const overview = row(page, "throttled");
   await expect(overview).toContainText("Paused after a 429 from the provider for another");
@@ -30,8 +37,6 @@ test("a provider's 429, timeouts and usage are shown", async ({ page, worker, ho
 
   await overview.getByRole("link").click();
   await expect(page.getByTestId("blocks")).toContainText("Paused after a 429 from the provider");
-  const load = page.getByRole("group", { name: "Load per minute" });
-  await expect(load.locator(".legend")).toHaveText(/reserved [1-9].*used [1-9]/);
 });
 
 test("a preset creates a resource, and its curl snippet gets a lease", async ({ page, home }) => {

@@ -4,7 +4,7 @@ import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import { test as base, expect, type Page } from "@playwright/test";
 import { Worker } from "./client.ts";
-import { type Cluster, devNode } from "./node.ts";
+import { type Cluster, DEADLINE_MS, devNode } from "./node.ts";
 
 interface Shared {
   /** One node for all tests of a process, one after the other: a start takes longer than most of them. */
@@ -72,7 +72,7 @@ export async function live(page: Page): Promise<void> {
 /** Runs a script in the test's output directory, and returns what it printed. */
 export async function shell(script: string): Promise<string> {
   const args = ["-c", `mkdir -p "$0" && cd "$0"\n${script}`, test.info().outputPath()];
-  return (await promisify(execFile)("bash", args, { timeout: 20_000 })).stdout;
+  return (await promisify(execFile)("bash", args, { timeout: DEADLINE_MS })).stdout;
 }
 
 export function row(page: Page, name: string) {

@@ -6,7 +6,6 @@ import { expect, test } from "./fixtures.ts";
 import { devNode, type Node, threeNodes, until } from "./node.ts";
 
 test("the Cluster page names a node whose disk hangs, until it recovers", async ({ page }, info) => {
-  test.setTimeout(60_000);
   // With this library, a node's syncs block while the file `stalled` exists.
   const faults = info.outputPath("faults");
   const library = join(faults, "shim.so");
@@ -27,7 +26,7 @@ test("the Cluster page names a node whose disk hangs, until it recovers", async 
     await page.goto(cluster.page(serving));
     await page.getByRole("link", { name: "Cluster" }).click();
     const card = page.locator('[data-node="3"]');
-    await expect(card).toContainText("Its disk hangs", { timeout: 20_000 });
+    await expect(card).toContainText("Its disk hangs");
     await expect(page.locator('[data-node="1"]')).not.toContainText("disk hangs");
     await page.getByRole("link", { name: "Overview", exact: true }).click();
     await expect(page.locator(".region.bad")).toContainText(/[1-3] unhealthy/);
@@ -35,7 +34,7 @@ test("the Cluster page names a node whose disk hangs, until it recovers", async 
     await expect(card).toContainText("Its disk hangs");
 
     await rm(join(faults, "stalled"));
-    await expect(card).not.toContainText("disk hangs", { timeout: 20_000 });
+    await expect(card).not.toContainText("disk hangs");
   } finally {
     await cluster.end();
   }

@@ -2,14 +2,25 @@
 
 import type { Page } from "@playwright/test";
 import { slots } from "./client.ts";
+import { within } from "./clock.ts";
 import { button, expect, live, resourceUrl, test } from "./fixtures.ts";
 
 const TIMEOUT_MS = 20_000;
+/** The time in which the page must react. It is too short for another timeout. */
+const REACTION_MS = 10_000;
 
 /** Leaves the `nth` matching request without a response. */
-async function hang(page: Page, url: RegExp, nth: number, trigger: () => Promise<unknown>): Promise<void> {
+async function hang(
+  page: Page,
+  method: string,
+  url: RegExp,
+  nth: number,
+  trigger: () => Promise<unknown>,
+): Promise<void> {
   let requests = 0;
-  await page.route(url, (route) => (++requests === nth ? undefined : route.continue()));
+  await page.route(url, (route) =>
+    route.request().method() === method && ++requests === nth ? undefined : route.continue(),
+  );
   await trigger();
   await expect.poll(() => requests).toBeGreaterThanOrEqual(nth);
 }
@@ -35,10 +46,10 @@ for (const [name, view, url] of POLLS) {
     });
 
     await page.clock.install();
-    await hang(page, url, 2, () => page.goto(`${home}/#/${view}`));
-    await expect(page.locator(".badge")).toHaveText("Out of date");
+    await hang(page, "GET", url, 2, () => page.goto(`${home}/#/${view}`));
+    await within(page, REACTION_MS, () => expect(page.locator(".badge")).toHaveText("Out of date"));
     await page.clock.fastForward(TIMEOUT_MS);
-    await expect.poll(() => responses).toBeGreaterThanOrEqual(2);
+    await within(page, REACTION_MS, () => expect.poll(() => responses).toBeGreaterThanOrEqual(2));
     await expect(page.locator(".problem, .banner")).toHaveCount(0);
   });
 }
@@ -54,9 +65,11 @@ test("a write that hangs reports its unknown outcome, and can be repeated", asyn
   await live(page);
   await button(page, "Delete").click();
   const remove = button(page, "Delete the resource");
-  await hang(page, /\/v1\/resources\/render$/, 1, () => remove.click());
+  await hang(page, "DELETE", /\/v1\/resources\/render$/, 1, () => remove.click());
   await page.clock.fastForward(TIMEOUT_MS);
-  await expect(page.getByRole("dialog")).toContainText(`${LATE} The change may have taken effect.`);
+  await within(page, REACTION_MS, () =>
+    expect(page.getByRole("dialog")).toContainText(`${LATE} The change may have taken effect.`),
+  );
   await remove.click();
   await expect(page.locator(".done")).toContainText("render was deleted.");
 });

@@ -47,8 +47,13 @@ test("the wait chart leaves a gap without grants, and shows p99 where it equals 
   await worker.put("q", slots(1));
   await worker.acquire("q");
   // Real waits would take a minute, so they are written into the node's response.
-  await page.route(/\/v1\/stats\?(?!.*after_ms)/, async (route) => {
-    const stats = (await (await route.fetch()).json()) as StatsRange;
+  await page.route(/\/v1\/stats\?/, async (route) => {
+    // Each poll gets the whole range, because an update would replace these waits.
+    const url = route
+      .request()
+      .url()
+      .replace(/&after_ms=\d+/, "");
+    const stats = (await (await route.fetch({ url })).json()) as StatsRange;
     const series = stats.resources.q;
     if (series) {
       const { length } = series.queue_depth;
@@ -76,6 +81,7 @@ test("the wait chart leaves a gap without grants, and shows p99 where it equals 
     }, share);
   await expect.poll(() => colorsAt(0.25)).toEqual(["blue", "violet"]);
   expect(await colorsAt(0.55)).toEqual([]);
+  await page.unrouteAll({ behavior: "ignoreErrors" });
 });
 
 test("a long queue shows many waiters, beside wide charts", async ({ page, worker, home }) => {

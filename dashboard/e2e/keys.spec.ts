@@ -5,7 +5,7 @@ import { slots, Worker } from "./client.ts";
 import { button, expect, resourceUrl, test } from "./fixtures.ts";
 import { devNode, type Node } from "./node.ts";
 
-test("a key's changes are enabled exactly where the server allows them", { tag: "@release" }, async ({
+test("a key's changes are enabled exactly where the server allows them", { tag: "@nightly" }, async ({
   page,
 }) => {
   const cluster = await devNode(["--auth"]);

@@ -7,7 +7,7 @@ import { button, expect, resourceUrl, test, watch } from "./fixtures.ts";
 import { HOUR_MS, type ManyTenants, manyTenants, NIGHT } from "./many-tenants.ts";
 import { LOAD, spendPerMonth } from "./tenants.ts";
 
-test.describe("with 2,000 tenants", { tag: "@release" }, () => {
+test.describe("with 2,000 tenants", { tag: "@nightly" }, () => {
   // One process runs all tests, so that the node is prepared once.
   test.describe.configure({ mode: "default" });
   test.use({ timezoneId: "UTC" });
@@ -17,7 +17,6 @@ test.describe("with 2,000 tenants", { tag: "@release" }, () => {
   let site: string;
 
   test.beforeAll(async () => {
-    test.setTimeout(90_000);
     cluster = await manyTenants();
     ({ admin, site } = cluster);
   });

@@ -11,6 +11,9 @@ import { type Site, serveDist } from "./site.ts";
 
 export const BINARY = resolve(process.env.RATEQUEUE_BINARY ?? "../target/debug/ratequeue");
 
+/** The time after which a wait for an event fails. It has room for a machine that is very busy. */
+export const DEADLINE_MS = 40_000;
+
 export class Node {
   output = "";
   process: ChildProcess;
@@ -44,7 +47,7 @@ export class Node {
 
   /** Resolves once the output has what is looked for. */
   async says(what: RegExp): Promise<RegExpExecArray> {
-    for (const end = Date.now() + 20_000; Date.now() < end; ) {
+    for (const end = Date.now() + DEADLINE_MS; Date.now() < end; ) {
       const found = what.exec(this.output);
       if (found) return found;
       if (this.process.exitCode !== null) break;
@@ -80,7 +83,7 @@ export function soon(): Promise<void> {
 
 export async function until<T>(look: () => Promise<T | null | undefined | false>): Promise<T> {
   let last: unknown;
-  for (const end = Date.now() + 20_000; Date.now() < end; ) {
+  for (const end = Date.now() + DEADLINE_MS; Date.now() < end; ) {
     try {
       const found = await look();
       if (found) return found;

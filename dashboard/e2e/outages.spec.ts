@@ -4,17 +4,15 @@
 import type { ClusterView, NodeItem } from "../src/api/types.ts";
 import { violations } from "./axe.ts";
 import { slots, Worker } from "./client.ts";
+import { within } from "./clock.ts";
 import { cell, expect, live, resourceUrl, row, test } from "./fixtures.ts";
 import { Network } from "./network.ts";
 import { type Node, startCluster, until } from "./node.ts";
 
 /** The regions of the nodes 1 to 7. */
 const NODES = ["eu", "eu", "eu", "us", "us", "us", "ap"];
-/** Covers the detection of a lost leader, or an election. */
-const SLOW = { timeout: 25_000 };
 
 test("three regions: changes elsewhere, a partition and lost majorities", async ({ page, context }) => {
-  test.setTimeout(180_000);
   const network = new Network(() => 4);
   const cluster = await startCluster("e2e", NODES, { network });
   try {
@@ -24,10 +22,10 @@ test("three regions: changes elsewhere, a partition and lost majorities", async 
     const total = (name: string) => page.locator(`[data-total="${name}"]`);
     const gap = page.locator('[data-figure="gap"]', { hasText: "No majority" });
     const expectUnknown = async (name: string) => {
-      await expect(row(page, name).getByRole("img", { name: "Unknown" })).toBeVisible(SLOW);
+      await expect(row(page, name).getByRole("img", { name: "Unknown" })).toBeVisible();
       await expect(cell(page, name, "held")).toHaveText("–");
     };
-    const expectHeld = (name: string) => expect(cell(page, name, "held")).toHaveText("1", SLOW);
+    const expectHeld = (name: string) => expect(cell(page, name, "held")).toHaveText("1");
 
     for (const placement of ["eu", "us", "ap", "global"]) {
       await eu.put(`${placement}-lock`, slots(1), { placement });
@@ -36,6 +34,7 @@ test("three regions: changes elsewhere, a partition and lost majorities", async 
     await eu.putTemplate("users", "user:*", slots(1), { placement: "ap" });
     await eu.putTemplate("teams", "team:*", slots(1), { placement: "us" });
     await eu.acquire("user:ann", { ttl_ms: 600_000 });
+    await page.clock.install();
     await page.goto(home);
     await expect(total("held")).toHaveText("5");
 
@@ -53,7 +52,7 @@ test("three regions: changes elsewhere, a partition and lost majorities", async 
     await test.step("a partitioned region keeps its names, also when selected and after a reload", async () => {
       network.partition([7], [1, 2, 3, 4, 5, 6]);
       await expectUnknown("ap-lock");
-      await expect(total("held")).toHaveText("≥ 3", SLOW);
+      await expect(total("held")).toHaveText("≥ 3");
       await expect(row(page, "user:ann")).toHaveCount(0);
       await expect(gap).toContainText("in the group ap.");
       await expect(page.getByRole("list", { name: "Status colors" })).toContainText("Unknown");
@@ -80,7 +79,7 @@ test("three regions: changes elsewhere, a partition and lost majorities", async 
       await expectHeld("ap-lock");
       await page.goto(home);
       network.restore();
-      await expect(total("held")).toHaveText("5", SLOW);
+      await expect(total("held")).toHaveText("5");
       await expect(gap).toHaveCount(0);
     });
 
@@ -92,14 +91,14 @@ test("three regions: changes elsewhere, a partition and lost majorities", async 
         const { items } = await eu.get<{ items: NodeItem[] }>("/v1/cluster/nodes");
         return items.some(({ reachable }) => !reachable);
       });
-      await expect(card("us")).toContainText("1 of 3 nodes down", { timeout: 5_000 });
+      await within(page, 5_000, () => expect(card("us")).toContainText("1 of 3 nodes down"));
       await expectHeld("us-lock");
     });
 
     await test.step("another region without a majority is unknown, although its last node responds", async () => {
       await Promise.all([node(5).kill(), node(6).kill()]);
       await expectUnknown("us-lock");
-      await expect(card("us")).toContainText("no leader", SLOW);
+      await expect(card("us")).toContainText("no leader");
       await expectHeld("eu-lock");
       await page.getByRole("link", { name: "Templates", exact: true }).click();
       await expect(page.locator('[data-label="Instances"]')).toHaveText(["–", "1"]);
@@ -111,7 +110,7 @@ test("three regions: changes elsewhere, a partition and lost majorities", async 
       await details.goto(resourceUrl(home, "eu-lock"));
       await live(details);
       await Promise.all([node(2).kill(), node(3).kill(), node(4).kill()]);
-      await expect(details.locator(".banner")).toContainText("These figures are out of date", SLOW);
+      await expect(details.locator(".banner")).toContainText("These figures are out of date");
       await details.close();
       await page.reload();
       for (const name of ["eu-lock", "us-lock", "global-lock"]) await expectUnknown(name);

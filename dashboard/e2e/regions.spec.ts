@@ -18,7 +18,6 @@ function cell(page: Page, from: number, to: number): Locator {
 }
 
 test("distant regions: rates, round trips, the leader, a broken link and a lost region", async ({ page }) => {
-  test.slow();
   const network = new Network((a, b) => (a === 1 || b === 1 ? 20 : 100));
   const cluster = await startCluster("e2e", REGIONS, { network });
   try {
@@ -49,7 +48,7 @@ test("distant regions: rates, round trips, the leader, a broken link and a lost 
         expect(await regions.locator(".marker.leading").allTextContents()).toEqual([
           `${REGIONS[leader - 1]}★ global leader`,
         ]);
-      }).toPass({ timeout: 10_000 });
+      }).toPass();
       await expect(problems).toBeEmpty();
     });
 

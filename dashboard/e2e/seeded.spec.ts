@@ -4,7 +4,8 @@
 
 import type { Page } from "@playwright/test";
 import type { ResourceStats } from "../src/api/types.ts";
-import { type Held, slots, Worker } from "./client.ts";
+import { slots, Worker } from "./client.ts";
+import { within } from "./clock.ts";
 import { expect, live, test } from "./fixtures.ts";
 import { type Node, startCluster } from "./node.ts";
 
@@ -59,22 +60,13 @@ function shown(page: Page): Promise<{ totals: string[]; rows: string[][] }> {
   });
 }
 
-test(`2,000 resources in three regions, seed ${SEED}`, { tag: "@release" }, async ({ page, context }) => {
-  test.setTimeout(300_000);
+test(`2,000 resources in three regions, seed ${SEED}`, { tag: "@nightly" }, async ({ page, context }) => {
+  test.slow();
   const cluster = await startCluster("e2e", REGIONS);
-  let keepalive: ReturnType<typeof setInterval> | undefined;
   try {
     const home = cluster.page(cluster.nodes[0] as Node);
     const workers = cluster.nodes.map(({ url }) => new Worker(url));
     const [first] = workers as [Worker];
-    // A waiter that is not polled is cancelled after 15 s, which would change its queue after the traffic.
-    const waiters = new Set<string>();
-    keepalive = setInterval(() => {
-      for (const id of waiters) {
-        const polled = first.get<Held>(`/v1/leases/${id}`).catch(() => null);
-        void polled.then((lease) => lease?.state === "waiting" || waiters.delete(id));
-      }
-    }, 4_000);
     const define = (worker: Worker, i: number, quota: number) =>
       worker.put(`r${i}`, i % 2 ? slots(quota) : perHour(quota), {
         placement: REGIONS[i % REGIONS.length],
@@ -99,15 +91,13 @@ test(`2,000 resources in three regions, seed ${SEED}`, { tag: "@release" }, asyn
         if (action === 2) return leases.length > 0 && worker.release(pick(leases));
         const call = { wait_ms: action === 3 ? pick([0, 100]) : LONG_MS, ttl_ms: LONG_MS };
         await worker.acquire(`r${i}`, call).then(
-          ({ id, state }) => {
-            leases.push(id);
-            if (state === "waiting") waiters.add(id);
-          },
+          ({ id }) => leases.push(id),
           (error) => expect(String(error)).toMatch(/limit-exceeded|wait-timeout/),
         );
       };
     }
     const steps = await Promise.all(Array.from({ length: CLIENTS }, (_, number) => client(number)));
+    await page.clock.install();
     await page.goto(home);
     await expect(page.locator('[data-total="resources"]')).toHaveText("2,000");
 
@@ -140,13 +130,13 @@ test(`2,000 resources in three regions, seed ${SEED}`, { tag: "@release" }, asyn
       await fresh.goto(`${home}/#/new`);
       isPrepared();
       await Promise.all(traffic);
-      const stoppedAt = Date.now();
 
-      await fresh.goto(`${home}/#/`);
-      await expect(async () => {
-        const [open, loaded] = await Promise.all([shown(page), shown(fresh)]);
-        expect(open).toEqual(loaded);
-      }).toPass({ intervals: [100], timeout: Math.max(1, stoppedAt + 10_000 - Date.now()) });
+      const agreed = () =>
+        expect(async () => {
+          const [open, loaded] = await Promise.all([shown(page), shown(fresh)]);
+          expect(open).toEqual(loaded);
+        }).toPass({ intervals: [100] });
+      await within(page, 10_000, () => fresh.goto(`${home}/#/`).then(agreed));
       await live(page);
       await fresh.close();
 
@@ -158,11 +148,10 @@ test(`2,000 resources in three regions, seed ${SEED}`, { tag: "@release" }, asyn
           const stats = await first.get<ResourceStats>(`/v1/resources/${name}/stats`);
           expect([name, depth, held]).toEqual([name, String(stats.queue_depth), String(stats.held)]);
         }
-      }).toPass({ timeout: 10_000 });
+      }).toPass();
     }
     expect(compared).toBeGreaterThan(0);
   } finally {
-    clearInterval(keepalive);
     await cluster.end();
   }
 });

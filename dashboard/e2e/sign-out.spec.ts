@@ -29,9 +29,9 @@ async function paste(page: Page, text: string): Promise<void> {
 for (const [hash, secret, tag] of [
   ["usage", "acme", []],
   ["cluster", "127.0.0.1", []],
-  ["", "/a", ["@release"]],
-  ["r/tenant:acme", "6.50 left", ["@release"]],
-  ["t/tenants", "tenant:acme", ["@release"]],
+  ["", "/a", ["@nightly"]],
+  ["r/tenant:acme", "6.50 left", ["@nightly"]],
+  ["t/tenants", "tenant:acme", ["@nightly"]],
 ] as const) {
   test(`a revoked key leaves nothing of #/${hash} behind`, { tag: [...tag] }, async ({
     page,

@@ -15,7 +15,6 @@ test("ten tabs show live data, and a limit change in the first succeeds", async 
   home,
   complaints,
 }) => {
-  test.slow();
   await worker.put("render", slots(1));
   await page.goto(resourceUrl(home, "render"));
   await live(page);

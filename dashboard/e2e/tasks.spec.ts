@@ -15,7 +15,6 @@ const HOUR_MS = 3_600_000;
 const PYTHON = resolve(import.meta.dirname, "../../sdk/python/.venv/bin/python");
 
 test.use({ ignoreHTTPSErrors: true, timezoneId: "UTC" });
-test.slow();
 
 /** Queues requests until the node has sampled them, and then ends them. */
 async function incident(worker: Worker, placement: string, name: string, waiting: number): Promise<void> {

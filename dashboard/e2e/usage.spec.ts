@@ -26,7 +26,6 @@ test("a bucket with a small burst reads 40 % after its burst has refilled", asyn
   home,
 }) => {
   // A preset that is not adaptive has this shape. The requests take 23 s, well within the window.
-  test.slow();
   await worker.put("rate", { rpm: { ...BUCKET, quota: 500, burst: 8 } });
   await page.goto(resourceUrl(home, "rate"));
   const { signal } = new AbortController();
