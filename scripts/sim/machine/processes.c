@@ -40,8 +40,12 @@ static void go_on(int process) {
 }
 
 static void add_process(pid_t pid) {
-  if (machine->processes == PROCESSES) give_up("there were too many processes");
-  me = machine->processes++;
+  int slot = machine->processes;
+  if (slot < PROCESSES) machine->processes++;
+  /* A full table reuses the slot of a process that has ended. */
+  else for (slot = 0; slot < PROCESSES && machine->process[slot].alive;) slot++;
+  if (slot == PROCESSES) give_up("there were too many processes");
+  me = slot;
   machine->process[me] = (Process){.pid = pid, .alive = 1, .room = UINT64_MAX};
 }
 
