@@ -26,6 +26,11 @@ def run(*command: Any, **environment: str) -> str:
     return result.stdout
 
 
+@pytest.fixture
+def small_trust_store() -> None:
+    """Keeps the certificates of the package index."""
+
+
 @pytest.fixture(scope="module")
 def older_python() -> Path:
     """A second environment with the older SDKs and LiteLLM. Needs the package index when it is not up to date."""
