@@ -59,6 +59,7 @@ def populate(node: Node, place: str) -> None:
     _models(resources)
     _lanes(resources)
     _defaults(resources)
+    _plans(resources)
 
 
 def _models(resources: Resources) -> None:
@@ -109,6 +110,20 @@ def _defaults(resources: Resources) -> None:
         assert _acquire(resources, name, "first")["status"] == 200
 
 
+def _plans(resources: Resources) -> None:
+    """Creates members of a plan, and overrides that add to their template's budgets, opt out, or follow it again."""
+    _template(resources, "PUT", "pro", limits={"spend": _daily(5 * MILLION, "spend")})
+    for name, change in {
+        "tenant:member": {"plan": resources.name("pro")},
+        "tenant:capped": {"plan": resources.name("pro"), "limits": {"requests": _daily(6, "one")}},
+        "model:added": {"add_budgets": [resources.name("user:{lane}:{metadata.team=none}")]},
+        "model:opted-out": {"budgets": [], "prices": {}, "shadow_budgets": []},
+        "model:returned": {"limits": {"requests": {"quota": 1}}, "usage_days": 1},
+    }.items():
+        resources.node.ok("PATCH", resources.path(name), change)
+    resources.node.ok("PATCH", resources.path("model:returned"), {"follow": ["limits"]})
+
+
 def read(node: Node) -> Json:
     """Returns every template, resource and instance by its name."""
     paths = {"template": "/v1/templates?limit=1000", "resource": "/v1/resources?limit=1000&instances=true"}
@@ -129,7 +144,7 @@ def _series(resources: Resources) -> Iterator[Json]:
     for name in ("default-wait", "long-wait"):
         yield _acquire(resources, name, "first", wait_ms=2 * DAY_MS, hold_ms=0)
 
-    # These changes reach the templates' own instances, but no override and no nested template.
+    # These changes reach the templates' instances, but no override or nested template from below level 10.
     limits = {"requests": {"quota": 20}, "added": _daily(30, "one")}
     _template(resources, "PATCH", "models", limits=limits, prices={"input": 2 * MILLION})
     _template(resources, "PATCH", "tenants", limits={"spend": {"quota": 8 * MILLION}})
@@ -141,3 +156,16 @@ def _series(resources: Resources) -> Iterator[Json]:
     for period in ("day", "month"):
         rows = resources.node.ok("GET", f"/v1/usage?period={period}&prefix={resources.name('priced')}&lane=second")
         yield {"request": f"usage of {resources.name('priced')} by {period}", "rows": len(rows["items"])}
+
+    # A release before 0.8.0 has no plans.
+    if resources.node.request("GET", f"/v1/templates/{resources.name('pro')}")[0] == 200:
+        yield from _series_of_plans(resources)
+
+
+def _series_of_plans(resources: Resources) -> Iterator[Json]:
+    for quota in (5, 20):
+        _template(resources, "PATCH", "pro", limits={"spend": {"quota": quota * MILLION}})
+        for lane in ("member", "capped"):
+            yield from (_acquire(resources, f"model:of-{lane}-{quota}", lane) for _ in range(6))
+    for name in ("added", "opted-out", "returned"):
+        yield from (_acquire(resources, f"model:{name}", name) for _ in range(6))

@@ -6,8 +6,11 @@ while a node is down, so limits with a window of a day keep their usage in the a
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -32,6 +35,8 @@ WAIT = {"wait_ms": DAY_MS, "hold_ms": 0}
 DAILY = {"kind": "rate", "quota": 1000, "window_ms": DAY_MS}
 BUCKET = {"kind": "rate", "algorithm": "token_bucket", "quota": 100, "burst": 10, "window_ms": DAY_MS}
 EXPIRING = {"load": {"input": 40}, "lane": "late", "ttl_ms": 1000}
+EARMARKED = {"load": {"input": 10, "output": 1}, "earmark": {"output": 100}, "lane": "marks"}
+PRICES = {"input": 1_000_000, "output": 10_000_000, "cache_read": 500_000}
 SLOT = {"kind": "concurrency", "quota": 1}
 _BILL_FIELDS = ("budgets", "over_budget", "spend")
 _LEASE_FIELDS = ("id", "resource", "state", "load", "charged", "fencing_token", "lane", "any_of", "fast", *_BILL_FIELDS)
@@ -74,6 +79,14 @@ def until(condition: Callable[[], object]) -> None:
     eventually("the condition holds", condition, every_s=0.02)
 
 
+def withdraw(node: Client, path: str, body: dict[str, Any], key: str) -> int:
+    """Cancels the acquire with this idempotency key, and returns the status."""
+    headers = {"Content-Type": "application/json", "Idempotency-Key": key, "RateQueue-Cancel": "unused"}
+    with closing(HTTPConnection(node.url.removeprefix("http://"), timeout=node.timeout_s)) as connection:
+        connection.request("POST", path, json.dumps(body), headers)
+        return connection.getresponse().status
+
+
 def wait_for_highest_level(node: Client) -> None:
     highest = node.ok("GET", "/v1/cluster/nodes")["items"][0]["report"]["feature_level_max"]
     until(lambda: all(group["feature_level"] == highest for group in node.ok("GET", "/v1/cluster")["groups"].values()))
@@ -99,7 +112,11 @@ def populate(binary: Path, node: Node, place: str) -> None:
         step(resources)
     _regional_copies(resources)
     _deleted_usage(resources)
+    for step in (_plans, _edits, _earmarks, _itemized, _conditions):
+        step(resources)
     # Last, because these last only for seconds.
+    _withdrawals(resources)
+    _outage(resources)
     _pauses(resources)
     _fast_grants(resources)
 
@@ -162,13 +179,12 @@ def _paces(resources: Resources) -> None:
 
 
 def put_template(node: Client, name: str, template: dict[str, Any]) -> None:
-    """Puts a template whose limits on spend may be tiny. From 0.8.0, those must be spelled as currency."""
+    """Puts a template whose limits on spend may be tiny, and so must be spelled as currency."""
     limits = {
         key: {**limit, "quota": f"{limit['quota'] / 10**6:.6f}"} if limit.get("cost") == "spend" else limit
         for key, limit in template["limits"].items()
     }
-    if node.request("PUT", f"/v1/templates/{name}", {**template, "limits": limits})[0] not in (200, 201):
-        node.ok("PUT", f"/v1/templates/{name}", template)
+    node.ok("PUT", f"/v1/templates/{name}", {**template, "limits": limits})
 
 
 def _budgets(resources: Resources) -> None:
@@ -253,6 +269,73 @@ def _deleted_usage(resources: Resources) -> None:
     for lane in ("kept", "erased"):
         resources.report(resources.acquire("fees", lane=lane), "release", used=1)
     resources.node.ok("DELETE", f"/v1/usage?placement=local&prefix={resources.name('fees')}&lane=erased")
+
+
+def _plans(resources: Resources) -> None:
+    """Moves an instance with usage to a plan."""
+    resources.node.ok("PUT", f"/v1/templates/{resources.name('pro')}", {"limits": {"day": {**DAILY, "quota": 5000}}})
+    resources.acquire("user:carl", load=10)
+    resources.node.ok("PATCH", resources.path("user:carl"), {"plan": resources.name("pro")})
+
+
+def _edits(resources: Resources) -> None:
+    """Renames a limit, discards usage, sets spend above its cap, and deletes a resource with a held lease."""
+    for name in ("renamed", "discarded"):
+        resources.put(name, {"day": DAILY})
+        resources.acquire(name, load=600)
+    resources.put("renamed", {"daily": DAILY})
+    resources.node.ok("PUT", f"{resources.path('discarded')}?discard_usage=true", {"limits": {"slot": SLOT}})
+    resources.node.ok("POST", f"{resources.path('tenant:overspent')}/usage", {"used": {"spend_per_day": "0.005"}})
+
+    resources.put("dropped", {"slot": SLOT}, prices=PRICES, usage_days=USAGE_DAYS)
+    resources.acquire("dropped", load={"input": 70})
+    resources.node.ok("DELETE", resources.path("dropped"))
+
+
+def _earmarks(resources: Resources) -> None:
+    """Earmarks all of a tenant's budget. The second budget has two placeholders, and a fallback."""
+    budgets = [resources.name("tenant:{lane}"), resources.name("member:{lane}:{metadata.user=batch}")]
+    resources.put("earmarked", {"day": DAILY}, prices=PRICES, budgets=budgets)
+    resources.acquire("earmarked", **EARMARKED, priced_by=["output"])
+    assert not resources.admits("earmarked", **EARMARKED)
+
+
+def _itemized(resources: Resources) -> None:
+    """Bills leases that are partly estimated, unpriced, stated and paid. One that another lease pays for is held."""
+    budget = resources.name("tenant:{lane}")
+    resources.put("itemized", {"day": DAILY}, prices=PRICES, budgets=[budget], usage_days=USAGE_DAYS)
+    request, paid = ({"load": {"input": 10, "output": 10}, "lane": "items"}, [resources.name("tenant:items")])
+    for report in (
+        {"billed": {"input": 10, "output": 5}, "estimated_part": {"output": 4}},
+        {"billed": {"input": 20, "searches": 1}},
+        {"used": {"input": 10, "output": 1}, "spend": 7, "estimated_spend": 2},
+        {"used": {"input": 10, "output": 1}, "paid": paid},
+    ):
+        resources.report(resources.acquire("itemized", **request), "release", **report)
+    resources.acquire("itemized", **request, paid=paid)
+
+
+def _conditions(resources: Resources) -> None:
+    """Pauses a resource and cancels its waiter, each on a condition."""
+    resources.put("conditional", {"day": DAILY})
+    resources.node.ok("POST", f"{resources.path('conditional')}/pause", {"reason": "first", "if_pause": {}})
+    resources.report(resources.acquire("conditional", **WAIT), "release", if_waiting=True)
+
+
+def _withdrawals(resources: Resources) -> None:
+    """Withdraws an acquire that has a lease, and one that has not arrived. Their keys are retained for a minute."""
+    resources.put("withdrawn", {"day": DAILY})
+    path = f"{resources.path('withdrawn')}/acquire"
+    resources.node.ok("POST", path, {}, key=resources.name("arrived"))
+    for key in ("arrived", "late"):
+        assert withdraw(resources.node, path, {}, resources.name(key)) == 410
+
+
+def _outage(resources: Resources) -> None:
+    resources.put("outage", {"day": DAILY})
+    for _ in range(8):
+        resources.report(resources.acquire("outage"), "release", outcome="failed", overloaded=True)
+    until(lambda: "outage_ms" in resources.stats("outage"))
 
 
 def _pauses(resources: Resources) -> None:

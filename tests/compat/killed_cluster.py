@@ -9,11 +9,14 @@ NAME that ends in `-regions`, each node has its own region.
 
 from __future__ import annotations
 
+import fcntl
 import json
 import shutil
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -26,10 +29,17 @@ from recorded import write_archive
 
 REGION = "eu"
 NODES = (1, 2, 3)
-# The nodes' addresses are part of their data, so each release has a fixed one.
-HOST = "127.255.0.{level}"
 LEVEL_BUDGETS = 5
 USAGE_DAYS = 400
+
+
+@contextmanager
+def host_of(level: int) -> Iterator[str]:
+    """Waits until no other process uses the address of a release's cluster, which is part of its nodes' data."""
+    host = f"127.255.0.{level}"
+    with Path(tempfile.gettempdir(), f"ratequeue-{host}.lock").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield host
 
 
 def levels(cluster: LocalCluster) -> set[int]:
@@ -80,7 +90,7 @@ def record(name: str, binary: Path, verifier: Path) -> None:
 
         out = Path(scratch, "cluster")
         out.mkdir()
-        with LocalCluster(binary, out, HOST.format(level=level)) as cluster:
+        with host_of(level) as host, LocalCluster(binary, out, host) as cluster:
             describe(cluster, name)
             cluster.start(*NODES)
             code, text = cluster.command("init").wait()

@@ -1,6 +1,6 @@
 """The Python and TypeScript clients of the previous release work against today's server.
 
-They act on the wording of three errors, so each program provokes those: a pool across regions, an estimate that
+They act on the fields of three errors, so each program provokes those: a pool across regions, an estimate that
 is too large, and a load without dimensions on a priced resource. `make test-previous` runs this file with pytest.
 """
 

@@ -34,40 +34,7 @@ class Break(NamedTuple):
     replacement: str
 
 
-CACHE_READ = "New or changed prices with `input` and `output` need `cache_read`"
-CREATE = "fail for an instance that does not exist"
-DISCARD = "Add `--discard-usage` or `discard_usage=true` where you mean that"
-FALLBACK = "or write `{lane=default}` in your files"
-BREAKS = [
-    Break(
-        CACHE_READ,
-        "docs/budgets.md docs/recipes.md docs/tutorial.md",
-        r"--price input=([\d.]+)",
-        r"\g<0>,cache_read=\1",
-    ),
-    Break(
-        CACHE_READ,
-        "docs/budgets.md docs/regions.md",
-        r"price: \{input: ([\d.]+)(?![^}]*cache_read)",
-        r"\g<0>, cache_read: \1",
-    ),
-    Break(CACHE_READ, "docs/recipes.md", r"return found\n", r'return {"cache_read": found["input"]} | found\n'),
-    Break(CACHE_READ, "tests/docs/test_recipes.py", "--price input=10", r"\g<0>,cache_read=10"),
-    Break(
-        CREATE, "docs/reference/input.md docs/tutorial.md", r"resource set tenant:\w+(?= --spend)", r"\g<0> --create"
-    ),
-    Break(CREATE, "tests/docs/test_recipes.py", "resource set cap:small", r"\g<0> --create"),
-    Break(
-        DISCARD,
-        "docs/budgets.md",
-        "(?m)^ratequeue (template delete tenants|resource delete tenant:acme)$",
-        r"\g<0> --discard-usage",
-    ),
-    Break(FALLBACK, "docs/budgets.md tests/docs/test_recipes.py", r"(?<=\w:\{)lane(?=\})", "lane=default"),
-    Break("Read the columns by their titles", "docs/costs.md", r"(?m)(ESTIMATED_SPEND|=300  0\.007)$", r"\1 ..."),
-    Break("A `version` may start above 1", "docs/sharing.md", r"(team:\w+ +local +)1 ", r"\1... "),
-    Break("unless you hold it with", "docs/clients/command-line.md", r"(?m)(1,2,3 +- +)9$", r"\g<1>10"),
-]
+BREAKS: list[Break] = []
 
 PAGES = ["docs", "README.md", "sdk/python/README.md", "sdk/typescript/README.md"]
 TESTS = [

@@ -121,6 +121,13 @@ def record_restores(binary: Path, data: Path, partial_backup: Path) -> list[list
     return warnings
 
 
+def record_whole_restore(binary: Path, backup: Path, data: Path) -> None:
+    """Writes the data directory of a cluster that was restored from a backup, and has recorded its gap."""
+    run(binary, "restore", "--from", backup, "--data", data).check_returncode()
+    with serve(binary, data):
+        features.until(lambda: not (data / "lost-days.json").exists())
+
+
 def record_definitions(binary: Path, data: Path) -> None:
     """Writes a data directory with definitions, and saves how the release decides requests on a copy of it."""
     with tempfile.TemporaryDirectory() as scratch:
@@ -153,8 +160,9 @@ def main() -> None:
         record_history(binary, out / "traffic")
         facts["removal_warnings"] = record_removals(binary, out / "removals")
         facts["restore_warnings"] = record_restores(binary, out / "restores", out / "partial-backup")
+        record_whole_restore(binary, out / "backup", out / "restored")
         record_definitions(binary, out / "definitions")
-        for data in ("data", "traffic", "removals", "restores", "definitions"):
+        for data in ("data", "traffic", "removals", "restores", "restored", "definitions"):
             record_replay(binary, out / data)
         facts["cli"] = sorted(set(surface.cli(binary)))
         facts["documented_metrics"] = sorted(surface.documented_metrics(page))

@@ -21,15 +21,19 @@ RANGES = {"15m": 10, "6h": 10, "24h": 300, "30d": 3600}
 """One range for each resolution, and the seconds after which its last recorded bucket is complete."""
 
 
+def clock_at(scratch: Path, unix_s: int) -> dict[str, str]:
+    """Returns the environment of a node whose wall clock starts at `unix_s`. Builds its library in `scratch`."""
+    library, source = scratch / "wall_clock.so", Path(__file__).with_name("wall_clock.c")
+    subprocess.run(["cc", "-Wall", "-Werror", "-shared", "-fPIC", "-o", library, source], check=True)
+    return {"LD_PRELOAD": str(library), "WALL_CLOCK_OFFSET_S": str(unix_s - int(time.time()))}
+
+
 @contextmanager
 def serve_at(binary: Path, data: Path, unix_s: int) -> Iterator[Node]:
     """Runs a node on a copy of a data directory, with a wall clock that starts at `unix_s`."""
     with tempfile.TemporaryDirectory() as scratch:
-        library, source = Path(scratch, "wall_clock.so"), Path(__file__).with_name("wall_clock.c")
-        subprocess.run(["cc", "-Wall", "-Werror", "-shared", "-fPIC", "-o", library, source], check=True)
         copy = shutil.copytree(data, Path(scratch, "data"))
-        env = {"LD_PRELOAD": str(library), "WALL_CLOCK_OFFSET_S": str(unix_s - int(time.time()))}
-        with serve(binary, copy, env=env) as node:
+        with serve(binary, copy, env=clock_at(Path(scratch), unix_s)) as node:
             yield node
 
 

@@ -7,12 +7,12 @@ import killed_cluster
 import pytest
 import replay
 import state
-from killed_cluster import HOST, NODES, REGION, USAGE_DAYS
+from killed_cluster import NODES, REGION, USAGE_DAYS
 from launcher import BINARY, LocalCluster, eventually, run
 from recorded import RECORDED, extract_archive
 from test_data import assert_contains
 
-LEVEL_SERVED_MIN = 9
+LEVEL_SERVED_MIN = 10
 
 
 @pytest.fixture(params=RECORDED)
@@ -20,7 +20,7 @@ def recorded(request, tmp_path):
     """The stopped cluster, and what the release itself has read from it."""
     extract_archive(f"{request.param}.cluster", tmp_path)
     facts = json.loads((tmp_path / "facts.json").read_text())
-    with LocalCluster(BINARY, tmp_path, HOST.format(level=facts["level"])) as cluster:
+    with killed_cluster.host_of(facts["level"]) as host, LocalCluster(BINARY, tmp_path, host) as cluster:
         killed_cluster.describe(cluster, request.param)
         yield cluster, facts
 
@@ -80,7 +80,7 @@ def test_a_node_is_lost_for_good(recorded):
     assert_serves_everything(cluster, facts)
 
 
-@pytest.mark.parametrize("recorded", [RECORDED[0], "0.6.0"], indirect=True)
+@pytest.mark.parametrize("recorded", [RECORDED[0], "0.6.0", "0.7.0"], indirect=True)
 def test_a_lost_node_can_be_removed_instead(recorded):
     cluster, facts = recorded
     killed_cluster.start(cluster, 1, 2)

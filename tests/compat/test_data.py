@@ -46,13 +46,13 @@ def assert_intact(node, release):
 @pytest.mark.parametrize("release", since("66656ad"), indirect=True)
 def test_a_data_directory_opens(release):
     auth = "--auth=on" if release.facts["secrets"] else "--auth=off"
-    with serve(BINARY, release.directory / "data", "dev", auth) as node:
+    with serve(BINARY, release.path("data"), "dev", auth) as node:
         assert_intact(node, release)
 
 
 @pytest.mark.parametrize("release", since("66656ad"), indirect=True)
 def test_an_idempotency_key_still_names_its_lease(release):
-    with serve(BINARY, release.directory / "data") as node:
+    with serve(BINARY, release.path("data")) as node:
         for name in ("regional", "everywhere", "in-the-log"):
             lease = node.ok("POST", f"/v1/resources/{name}/acquire", state.ACQUIRE, key=f"{name}-holder")
             assert lease["id"] in [held["id"] for held in release.facts["state"][name]["held"]]
@@ -60,7 +60,7 @@ def test_an_idempotency_key_still_names_its_lease(release):
 
 @pytest.mark.parametrize("release", since("082aae7"), indirect=True)
 def test_a_backup_restores(release, tmp_path):
-    backup, data = release.directory / "backup", tmp_path / "data"
+    backup, data = release.path("backup"), tmp_path / "data"
     this_node = ("--cluster", ROOT / "cluster-configs/one-node.toml", "--id", "1")
     assert run(BINARY, "verify", "--backup", backup).returncode == 0
     restored = run(BINARY, "restore", "--from", backup, "--data", data, *this_node)
@@ -72,14 +72,3 @@ def test_a_backup_restores(release, tmp_path):
     with serve(BINARY, data, "node", *this_node, "--peer", "127.0.0.1:0") as node:
         warnings = node.ok("GET", "/v1/usage?from=2020-01-01")["warnings"]
         assert sum("the cluster was restored from a backup" in warning for warning in warnings) == 1
-
-
-@pytest.mark.parametrize("release", ["0.7.0"], indirect=True)
-def test_a_restore_that_is_held_at_level_9_reports_its_gap(release, tmp_path):
-    data = tmp_path / "data"
-    run(BINARY, "restore", "--from", release.directory / "backup", "--data", data).check_returncode()
-    with serve(BINARY, data, "dev", "--feature-level-max", "9") as node:
-        report = run(BINARY, "usage", "--from", "2020-01", "--url", node.url)
-        assert report.returncode == 1 and "the cluster was restored" in report.stderr
-        assert {group["feature_level"] for group in node.ok("GET", "/v1/cluster")["groups"].values()} == {9}
-    assert (data / "lost-days.json").exists()

@@ -1,6 +1,5 @@
 """An upgrade changes the meaning of no stored definition."""
 
-import json
 import signal
 
 import definitions
@@ -15,7 +14,7 @@ pytestmark = pytest.mark.parametrize("release", since("0.7.0"), indirect=True)
 
 
 def recorded(release, name):
-    return json.loads((release.directory / f"definitions.{name}.json").read_text())
+    return release.read(f"definitions.{name}.json")
 
 
 def with_overspend_in_full(outcome):
@@ -28,7 +27,7 @@ def with_overspend_in_full(outcome):
 # After SIGKILL, a node replays the rise from its log. After SIGTERM, it loads a checkpoint of the new level.
 @pytest.mark.parametrize("stop", [None, signal.SIGKILL, signal.SIGTERM], ids=["no restart", "kill", "clean stop"])
 def test_overrides_nested_templates_and_lanes_decide_alike_after_the_upgrade(release, stop):
-    expected, data = recorded(release, "outcomes"), release.directory / "definitions"
+    expected, data = recorded(release, "outcomes"), release.path("definitions")
     assert {outcome.get("status") for outcome in expected["outcomes"]} == {200, 202, 429, None}
     if stop:
         with serve(BINARY, data, stop=stop) as node:
@@ -43,10 +42,11 @@ def test_overrides_nested_templates_and_lanes_decide_alike_after_the_upgrade(rel
         assert shown.keys() == expected["definitions"].keys()
         assert_contains(shown, release.as_shown(expected["definitions"]))
         for number, (actual, outcome) in enumerate(zip(definitions.decide(node), expected["outcomes"], strict=True)):
-            assert actual == with_overspend_in_full(outcome), f"request {number}"
+            wanted = with_overspend_in_full(outcome) if expected["level"] < 10 else outcome
+            assert actual == wanted, f"request {number}"
     verified = run(BINARY, "verify-log", "--data", data)
     assert verified.returncode == 0, verified.stdout + verified.stderr
 
 
 def test_the_definitions_replay_identically(release):
-    assert replay.digests(BINARY, release.directory / "definitions") == recorded(release, "replay")["digests"]
+    assert replay.digests(BINARY, release.path("definitions")) == recorded(release, "replay")["digests"]

@@ -12,4 +12,4 @@ DIGESTS = json.loads((RELEASES / "early.digests.json").read_text())
 
 @pytest.mark.parametrize(("release", "digests"), DIGESTS.items(), indirect=["release"], ids=DIGESTS)
 def test_the_log_replays_identically(release, digests):
-    assert replay.digests(BINARY, release.directory / "data") == digests
+    assert replay.digests(BINARY, release.path("data")) == digests

@@ -4,10 +4,15 @@ import time
 
 import pytest
 from features import DAY_MS, until
-from launcher import BINARY, run
+from launcher import BINARY, eventually, run
 from recorded import since
 
 pytestmark = pytest.mark.parametrize("release", since("0.2.0"), indirect=True)
+
+
+def wait(condition):
+    """Waits for something that takes seconds of log time."""
+    eventually("the condition holds", condition, every_s=0.1)
 
 
 def assert_free(resources, name, units, **body):
@@ -16,7 +21,7 @@ def assert_free(resources, name, units, **body):
 
 
 def test_the_log_verifies(release):
-    verified = run(BINARY, "verify-log", "--data", release.directory / "data")
+    verified = run(BINARY, "verify-log", "--data", release.path("data"))
     assert verified.returncode == 0, verified.stdout + verified.stderr
 
 
@@ -87,7 +92,7 @@ def test_pauses_last_until_resumed(copies):
 
 def test_a_backoff_keeps_doubling(copies):
     for resources in copies:
-        until(lambda: "paused" not in resources.stats("backoff"))  # noqa: B023
+        wait(lambda: "paused" not in resources.stats("backoff"))  # noqa: B023
         [lease] = resources.leases("backoff", "held")
         resources.report(lease, "release", outcome="throttled")
         assert 1000 < resources.stats("backoff")["paused"]["remaining_ms"] <= 2000
@@ -96,7 +101,7 @@ def test_a_backoff_keeps_doubling(copies):
 def test_the_blocks_of_the_stopped_node_are_written_off(release, copies):
     for resources in copies:
         settled = len(release.facts["features"][resources.name("fast")]["held"])
-        until(lambda: resources.stats("fast")["limits"]["day"]["reserved"] == 0)  # noqa: B023
+        wait(lambda: resources.stats("fast")["limits"]["day"]["reserved"] == 0)  # noqa: B023
         usage = resources.stats("fast")["limits"]
         assert usage["slots"]["used"] == settled
         assert usage["slots"]["reserved"] > 0

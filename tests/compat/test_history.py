@@ -1,6 +1,5 @@
 """The time series that a release saved in `history/` have the same values after an upgrade."""
 
-import json
 import sys
 import time
 
@@ -17,11 +16,11 @@ pytestmark = [
 
 @pytest.mark.parametrize("range_", saved_series.RANGES)
 def test_every_recorded_bucket_is_read(release, range_):
-    recorded = json.loads((release.directory / "traffic.history.json").read_text())
+    recorded = release.read("traffic.history.json")
     stopped_at, expected = recorded["stopped_at"], recorded["ranges"][range_]
     assert sum(value for path, value in expected.items() if path.startswith("resources/traffic:slots/granted/")) > 0
 
-    with saved_series.serve_at(BINARY, release.directory / "traffic", stopped_at + saved_series.RANGES[range_]) as node:
+    with saved_series.serve_at(BINARY, release.path("traffic"), stopped_at + saved_series.RANGES[range_]) as node:
         # The node loads the files in the background.
         deadline = time.monotonic() + TIMEOUT_S
         while missing := expected.items() - saved_series.read(node, range_, stopped_at).items():

@@ -1,6 +1,5 @@
 """Usage reports still warn of the regions that a release removed."""
 
-import json
 import shutil
 
 import pytest
@@ -13,15 +12,15 @@ pytestmark = pytest.mark.parametrize("release", since("0.6.0"), indirect=True)
 
 
 def test_the_removals_replay_identically(release):
-    recorded = json.loads((release.directory / "removals.replay.json").read_text())
-    assert replay.digests(BINARY, release.directory / "removals") == recorded["digests"]
+    recorded = release.read("removals.replay.json")
+    assert replay.digests(BINARY, release.path("removals")) == recorded["digests"]
 
 
 def test_a_report_names_each_removed_region_and_its_day(release, tmp_path):
     recorded = release.facts["removal_warnings"]
     assert len(recorded) == len(REMOVED_REGIONS)
     with LocalCluster(BINARY, tmp_path) as cluster:
-        shutil.copytree(release.directory / "removals", cluster.data_of(1))
+        shutil.copytree(release.path("removals"), cluster.data_of(1))
         cluster.describe("local", 1)
         cluster.start(1)
         cluster.wait_for("/readyz", [1])

@@ -1,7 +1,5 @@
 """The log of a release replays to the decisions and the bytes that the release itself computed."""
 
-import json
-
 import pytest
 import replay
 import traffic
@@ -15,7 +13,7 @@ pytestmark = pytest.mark.parametrize("release", since("0.3.0"), indirect=True)
 
 @pytest.mark.parametrize("name", ["data", "traffic"])
 def test_the_log_replays_identically(release, name):
-    recorded, data = json.loads((release.directory / f"{name}.replay.json").read_text()), release.directory / name
+    recorded, data = release.read(f"{name}.replay.json"), release.path(name)
     # The first decision that differs explains more than a digest does.
     for actual, expected in zip(replay.decisions(BINARY, data), release.as_shown(recorded["decisions"]), strict=True):
         assert_contains(actual, expected, f"entry {expected['index']} of {expected['resource']}")
@@ -23,7 +21,7 @@ def test_the_log_replays_identically(release, name):
 
 
 def test_learned_state_keeps_working_at_the_highest_level(release):
-    data = release.directory / "traffic"
+    data = release.path("traffic")
     with serve(BINARY, data) as node:
         wait_for_highest_level(node)
         assert node.ok("GET", "/v1/resources/traffic:headers/stats")["limits"]["requests"]["pace"] == 50

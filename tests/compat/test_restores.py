@@ -1,6 +1,5 @@
 """Usage reports still know of the restores that a release made, and of the regions that its partial backup lacks."""
 
-import json
 import shutil
 
 import pytest
@@ -13,15 +12,15 @@ pytestmark = pytest.mark.parametrize("release", since("0.7.0"), indirect=True)
 
 
 def test_a_restored_region_replays_identically(release):
-    recorded = json.loads((release.directory / "restores.replay.json").read_text())
-    assert replay.digests(BINARY, release.directory / "restores") == recorded["digests"]
+    recorded = release.read("restores.replay.json")
+    assert replay.digests(BINARY, release.path("restores")) == recorded["digests"]
 
 
 def test_a_report_names_a_restored_region_and_the_day_of_its_backup(release, tmp_path):
     recorded = release.facts["restore_warnings"]
     assert [region for region, _ in recorded] == [restores.REGION]
     with LocalCluster(BINARY, tmp_path) as cluster:
-        shutil.copytree(release.directory / "restores", cluster.data_of(1))
+        shutil.copytree(release.path("restores"), cluster.data_of(1))
         cluster.describe("local", 1)
         cluster.start(1)
         cluster.wait_for("/readyz", [1])
@@ -34,7 +33,7 @@ def test_a_report_names_the_region_that_a_partial_backup_lacks(release, tmp_path
             cluster.describe(region, number)
         for number in restores.NODES:
             node = ("--cluster", cluster.file, "--id", str(number), "--data", cluster.data_of(number))
-            restored = run(BINARY, "restore", "--from", release.directory / "partial-backup", *node)
+            restored = run(BINARY, "restore", "--from", release.path("partial-backup"), *node)
             assert restored.returncode == 0, restored.stderr
         cluster.start(*restores.NODES)
         cluster.form()

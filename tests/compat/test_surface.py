@@ -9,14 +9,8 @@ import state
 import surface
 from launcher import BINARY, ROOT, run, serve
 
-# The first is the highest level that the binary knows. The changelog of 0.8.0 has upgrade steps for the others.
-CHANGED_DEFAULTS = (
-    "--feature-level-max default",
-    "acquire --lane default default",
-    "create --max-wait default 1m",
-    "create --placement default the",
-    "create --usage-days default 0",
-)
+# This is the highest level that the binary knows. Any other exception needs an upgrade step in the changelog.
+CHANGED_DEFAULTS = ("--feature-level-max default",)
 
 
 @pytest.fixture
@@ -29,12 +23,12 @@ def missing(released, current):
 
 
 def test_the_api_is_still_offered(release, document):
-    assert missing(surface.api(release.openapi), surface.api(document)) == []
+    assert missing(surface.api(release.read("openapi.json")), surface.api(document)) == []
 
 
 def test_no_request_needs_more_than_before(release, document):
     current = surface.required_inputs(document)
-    for operation, required in surface.required_inputs(release.openapi).items():
+    for operation, required in surface.required_inputs(release.read("openapi.json")).items():
         assert current[operation] <= required, operation
 
 
@@ -60,7 +54,7 @@ def test_the_metrics_are_still_exported(release, tmp_path):
 def test_a_removed_route_or_field_is_noticed(release, document):
     del document["paths"]["/v1/leases/{id}/extend"]
     del document["components"]["schemas"]["Lease"]["properties"]["fencing_token"]
-    found = missing(surface.api(release.openapi), surface.api(document))
+    found = missing(surface.api(release.read("openapi.json")), surface.api(document))
     assert "POST /v1/leases/{id}/extend" in found
     assert "POST /v1/resources/{name}/acquire 200 body.fencing_token is integer" in found
 

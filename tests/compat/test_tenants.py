@@ -22,8 +22,13 @@ def test_a_held_lease_keeps_its_prices_and_a_budget_its_spend(copies):
         assert granted["over_budget"] == [resources.name("member:ann")]
 
 
-def test_a_request_without_a_tenant_is_still_charged_to_default(copies):
+def test_a_request_without_a_tenant_is_charged_to_default_only_if_it_was_before(release, copies):
     for resources in copies:
+        if release.name in since("0.8.0"):
+            path = f"{resources.path('paid')}/acquire"
+            status, rejected = resources.node.request("POST", path, {"load": {"input": 1}})
+            assert (status, rejected["budget"]) == (400, resources.name("tenant:{lane}"))
+            continue
         granted = resources.acquire("paid", load={"input": 1})
         assert granted["budgets"].keys() == {resources.name("tenant:default"), resources.name("member:default")}
 
@@ -46,7 +51,7 @@ def test_a_month_includes_the_days_before_the_upgrade_and_survives_a_restore(rel
     assert days
     # 0.3.0 has no monthly rows. Its estimated spend is unknown, and so absent.
     from_days = [row | {"day": row["day"][:8] + "01", "month": row["day"][:7]} for row in days]
-    with serve(BINARY, release.directory / "data") as node:
+    with serve(BINARY, release.path("data")) as node:
         wait_for_highest_level(node)
         node.ok("PUT", "/v1/resources/next-entry", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
         months = node.ok("GET", path)["items"]

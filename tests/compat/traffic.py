@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Sends traffic whose decisions depend on their history: learned paces, the turns of lanes, blocks and budgets.
+"""Sends traffic whose decisions depend on their history: paces, the turns of lanes, blocks, budgets and outages.
 
     tests/compat/traffic.py URL SECONDS
 
@@ -13,6 +13,7 @@ import random
 import sys
 import threading
 import time
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -20,7 +21,7 @@ from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
 
-from features import put_template
+from features import put_template, withdraw
 from launcher import Client
 
 Json = dict[str, Any]
@@ -42,6 +43,8 @@ class Provider:
     retry_after_ms: int | None = None
     noise: float = 0
     outage_s: tuple[float, float] = (0, 0)
+    is_overloaded: bool = False
+    """Its outage and its noise are responses with 529, and not with 429."""
     _used: float = 0
     _at: float = 0
     _lock: threading.Lock = field(default_factory=threading.Lock)
@@ -55,6 +58,8 @@ class Provider:
             used += is_accepted
             self._used, self._at = used, now
         feedback: Json = {} if is_accepted else {"outcome": "throttled"}
+        if self.is_overloaded and is_faulty:
+            feedback["overloaded"] = True
         if self.retry_after_ms and not is_accepted:
             feedback["retry_after_ms"] = self.retry_after_ms
         if self.has_headers:
@@ -104,6 +109,8 @@ def scenarios() -> dict[str, tuple[Json, Provider | None]]:
         "copies": ({"limits": plain, **money, "budgets": ["traffic:world:{lane}"]}, None),
         "hidden-limit": (adaptive(OPEN, 60_000), Provider(3, 1000, stated_quota=1000)),
         "busy": (adaptive(OPEN, 60_000), Provider(1000, 60_000, has_headers=True, noise=0.3)),
+        "overloaded": (adaptive(12), Provider(8, noise=0.05, outage_s=(2, 30), is_overloaded=True)),
+        "planned": ({"plan": "traffic-plan"}, None),
     }
 
 
@@ -119,21 +126,46 @@ def reports(load: Json, used: Json) -> list[Json]:
         {"used": used, "estimated": True},
         {"used": used, "counted": load, "counted_window_ms": WINDOW_MS},
         {"used": used, "billed": {**used, "input": 10, "cache_write_1h": load["input"] - 10}},
+        {"used": used, "outcome": "ok"},
+        {"used": used, "billed": used, "estimated_part": {"output": used["output"] // 2}},
+        {"used": used, "billed": {**used, "searches": 1, "flex_input": 5}},
+        {"used": used, "spend": 300, "estimated_spend": 100},
+        {"used": used, "paid": ["traffic:tenant:paid"]},
     ]
+
+
+def terms(resource: str, chance: random.Random) -> Json:
+    """Returns the fields of an acquire for budgets and outages."""
+    if resource == "traffic:overloaded":
+        return {"try_in_outage": chance.random() < 0.7}
+    if resource in ("traffic:budgets", "traffic:copies"):
+        earmarked = {"earmark": {"output": chance.choice((100, 400))}}
+        return chance.choice(({}, earmarked, earmarked, {"paid": ["traffic:tenant:paid"]}, {"priced_by": ["output"]}))
+    return {}
 
 
 def job(node: Client, resource: str, lane: str, provider: Provider | None, chance: random.Random, began: float) -> None:
     load = {"input": chance.randint(20, 200), "output": 50}
     wait_ms = chance.choice((0, 300, 5000, 5000, 5000))
-    request: Json = {"load": load, "wait_ms": wait_ms, "ttl_ms": 2000}
+    request: Json = {"load": load, "wait_ms": wait_ms, "ttl_ms": 2000, **terms(resource, chance)}
     if resource != "traffic:fast":
         request |= {"lane": lane, "priority": chance.choice((0, 5, 5, 5, 5)), "metadata": {"user": chance.choice("ab")}}
     # A few workers stop polling, and leave their grant unclaimed.
     if chance.random() < 0.03:
         request["hold_ms"] = 0
-    status, lease = node.request("POST", f"/v1/resources/{resource}/acquire", request)
+    path, key = f"/v1/resources/{resource}/acquire", str(uuid.uuid4())
+    # A few workers give up, before or after their acquire has arrived.
+    gives_up = chance.choices(("before", "after", None), (1, 2, 97))[0]
+    if gives_up == "before":
+        withdraw(node, path, request, key)
+    status, lease = node.request("POST", path, request, key)
     if status not in (200, 202, 410, 429, 503):
         raise RuntimeError(f"an acquire of {resource} returned {status}: {lease}")
+    if gives_up == "after":
+        withdraw(node, path, request, key)
+        return
+    if status == 202 and chance.random() < 0.3:
+        node.request("POST", f"/v1/leases/{lease['id']}/release", {"if_waiting": True})
     feedback = provider.respond(time.monotonic() - began, chance) if provider and status == 200 else {}
     time.sleep(0.05 if "outcome" in feedback else chance.uniform(0.1, 1))
     # A few leases are left to expire.
@@ -160,6 +192,7 @@ def send(node: Client, seconds: float) -> None:
     caps = {"spend_per_minute": {"kind": "rate", "quota": 10_000, "period": "minute", "cost": "spend"}}
     world = {"match": "traffic:world:*", "limits": caps, "placement": "global", "regional_copies": True}
     put_template(node, "traffic-world", world)
+    node.ok("PUT", "/v1/templates/traffic-plan", {"limits": {"requests": rate(8, cost="one")}})
     workers = []
     for name, (definition, provider) in scenarios().items():
         node.ok("PUT", f"/v1/resources/traffic:{name}", definition)
@@ -171,8 +204,17 @@ def send(node: Client, seconds: float) -> None:
         while time.monotonic() < began + seconds:
             job(node, resource, lane, provider, chance, began)
 
-    with ThreadPoolExecutor(len(workers)) as pool:
-        for future in [pool.submit(work, *worker) for worker in workers]:
+    def edit() -> None:
+        chance = random.Random("edits")
+        while time.monotonic() < began + seconds:
+            change = {"limits": {"requests": {"quota": chance.randint(4, 16)}}}
+            status, result = node.request("PATCH", "/v1/templates/traffic-plan", change)
+            if status not in (200, 503):
+                raise RuntimeError(f"a change of the plan returned {status}: {result}")
+            time.sleep(1)
+
+    with ThreadPoolExecutor(len(workers) + 1) as pool:
+        for future in [pool.submit(edit), *(pool.submit(work, *worker) for worker in workers)]:
             future.result()
 
 

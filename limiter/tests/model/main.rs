@@ -301,3 +301,9 @@ fn level_8_replays_as_it_did_in_its_release() {
 fn level_9_replays_as_it_did_in_its_release() {
     assert_eq!(sum_of_digests(ratequeue_limiter::LEVEL_RECOVERY), 496_422_018_277_420_974);
 }
+
+/// The expected sum of state digests was computed by the rules of release 0.8.0.
+#[test]
+fn level_10_replays_as_it_did_in_its_release() {
+    assert_eq!(sum_of_digests(ratequeue_limiter::LEVEL_EDITS), 12_815_303_121_777_590_116);
+}

@@ -36,7 +36,9 @@ pub fn upgrade_steps(seed: u64, commands: usize) -> Vec<Step> {
 /// pin their state digests.
 pub fn pinned_steps(level: u32, seed: u64, commands: usize) -> Vec<Step> {
     let [lanes, adaptive, billing, fail_fast] = [1, 2, 4, 8].map(|bit| seed & bit != 0);
-    let features = Features { lanes, adaptive, billing, fail_fast, ..Features::of(level, seed) };
+    let terms = billing && level >= ratequeue_limiter::LEVEL_EDITS;
+    let features =
+        Features { lanes, adaptive, billing, terms, fail_fast, ..Features::of(level, seed) };
     steps_with(features, level, seed, if adaptive { 3 * commands } else { commands })
 }
 
