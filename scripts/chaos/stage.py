@@ -39,7 +39,7 @@ _CLIENTS_END_S = 75.0
 # What earlier ones left open is too old to be repeated.
 _PREDECESSORS_MAX = 10
 # The feature level of the version before.
-OLDER_LEVEL = 9
+OLDER_LEVEL = 10
 
 
 class NotInstalled(Exception):

@@ -8,9 +8,7 @@
 use ratequeue_api::ErrorCode;
 use ratequeue_api::usage::UsageUpdate;
 use ratequeue_input::money;
-use ratequeue_limiter::{
-    LEVEL_MAX, NamePattern, ResourceName, ResourceView, SPEND, SetUsage, is_cache_price,
-};
+use ratequeue_limiter::{NamePattern, ResourceName, ResourceView, SPEND, SetUsage, is_cache_price};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -104,11 +102,7 @@ fn check_inherited_cache(
         return Ok(());
     }
 
-    let own = if view.name == *name {
-        convert::resource_view(view, "", LEVEL_MAX).own
-    } else {
-        Vec::new()
-    };
+    let own = if view.name == *name { convert::resource_view(view, "").own } else { Vec::new() };
     let is_given = |key: &str| {
         amounts::at(patch, &["prices", key]).is_some()
             || own.iter().any(|path| path == "prices" || *path == format!("prices.{key}"))

@@ -63,7 +63,7 @@ pub enum PeerCall {
     ReportAge,
     /// Checks whether the node is to restore its region from a backup.
     RestoresRegion,
-    /// Returns the state of that restore. Needs feature level 10.
+    /// Returns the state of that restore.
     RestoreStatus,
 }
 
@@ -132,7 +132,7 @@ pub enum PeerAnswer {
 }
 
 /// The state of a region's restore, on the node with the backup.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreStatus {
     /// The reason why the restore waits for the operator.
     pub obstacle: Option<String>,

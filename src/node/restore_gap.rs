@@ -28,8 +28,7 @@ impl Node {
     /// Has the global group record the restore from which this node started.
     pub async fn record_restore(&self) {
         let member = self.joined().await;
-        let can_record = self.options.level_max >= LEVEL_EDITS;
-        let Some(restore) = member.restore.as_ref().filter(|_| can_record) else { return };
+        let Some(restore) = &member.restore else { return };
         while !member.global.read(|state| state.restores().contains(restore)) {
             if member.global.level() >= LEVEL_EDITS {
                 // The next round shows whether it took effect.

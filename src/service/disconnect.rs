@@ -14,8 +14,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ratequeue_limiter::{
-    Acquire, Call, Command, Detach, LEVEL_EDITS, LeaseId, LeaseView, NO_CALL, Phase, Reattach,
-    Recharge, Reply,
+    Acquire, Call, Command, Detach, LeaseId, LeaseView, NO_CALL, Phase, Reattach, Recharge, Reply,
 };
 use ratequeue_raft::{Applied, Group, LeaseRead};
 
@@ -79,12 +78,8 @@ impl DisconnectGuard {
 
     /// Builds the command for an acquire by this request, with the views that its budgets need.
     pub fn command(&self, member: &Member, acquire: &Acquire) -> Command {
-        let mut acquire = acquire.clone();
-        if self.group.level() < LEVEL_EDITS {
-            (acquire.terms, acquire.try_in_outage) = (None, false);
-        }
-        let views = member.views_for(&self.group, &acquire);
-        Command::Call(Call { acquire, call: self.call, views })
+        let views = member.views_for(&self.group, acquire);
+        Command::Call(Call { acquire: acquire.clone(), call: self.call, views })
     }
 
     /// Takes responsibility for the lease that a decision has created, if any.

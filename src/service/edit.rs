@@ -5,20 +5,47 @@
 
 use std::sync::Arc;
 
-use ratequeue_limiter::{
-    Action, Change, Command, Edit, LEVEL_EDITS, Refusal, Reply, Review, State,
-};
-use ratequeue_raft::{Group, SubmitError};
+use ratequeue_limiter::{Action, Change, Command, Edit, Outcome, Refusal, Reply, Review, State};
+use ratequeue_raft::{Applied, Group, SubmitError};
 
+use super::Caller;
 use super::error::ServiceError;
-use super::scoped::{self, Decision};
-use super::{Caller, level_9};
-use crate::node::Node;
+use crate::node::{Member, Node};
 
 /// The names that a review examines under one lock of the state.
 const PIECE: usize = 512;
 /// Attempts before giving up against other edits of the same templates.
 const ROUNDS_MAX: usize = 8;
+
+/// The outcome of an edit.
+#[derive(Debug)]
+pub struct Decision {
+    pub outcome: Outcome,
+    /// The log index of the decision, unless the edit never entered the log.
+    pub index: Option<u64>,
+}
+
+impl From<Applied> for Decision {
+    fn from(Applied { outcome, index }: Applied) -> Self {
+        Self { outcome, index: Some(index) }
+    }
+}
+
+impl Decision {
+    pub fn refused(refusal: Refusal) -> Self {
+        Self { outcome: Err(refusal), index: None }
+    }
+
+    /// Unwraps the reply.
+    ///
+    /// # Errors
+    /// The edit was refused.
+    pub fn reply(self) -> Result<(Reply, Option<u64>), ServiceError> {
+        let Self { outcome, index } = self;
+        let reply = outcome.map_err(|refusal| ServiceError { index, ..refusal.into() })?;
+        Ok((reply, index))
+    }
+}
 
 /// Decides an edit in a local group.
 ///
@@ -33,11 +60,7 @@ pub async fn decide(
     let member = node.joined_member()?;
     edit.attempt.scope = caller.patterns(Action::Resources);
     for _ in 0..ROUNDS_MAX {
-        let decision = if level(group).await? < LEVEL_EDITS {
-            level_9::decide(node, group, &level_9::lowered(&edit), caller).await?
-        } else {
-            scoped::submit(member, group, Command::Edit(edit.clone().into()), caller).await?
-        };
+        let decision = submit(member, group, &edit).await?;
         if decision.outcome != Err(Refusal::Unreviewed) {
             return Ok(decision);
         }
@@ -60,20 +83,7 @@ pub async fn predict(
     caller: &Caller,
 ) -> Result<Decision, ServiceError> {
     edit.attempt.scope = caller.patterns(Action::Resources);
-    let is_early = level(group).await? < LEVEL_EDITS;
-    let edit = if is_early { level_9::lowered(&edit) } else { edit };
-    if is_early && !level_9::can_store(&edit) {
-        return Err(SubmitError::FeatureNotEnabled { behind: None }.into());
-    }
-    let reviewed = review(node, group, &edit).await?;
-    if let Ok(Review { result: Some(view), .. }) = &reviewed
-        && is_early
-        && level_9::needed_level(&edit, view) > group.level()
-    {
-        return Err(SubmitError::FeatureNotEnabled { behind: None }.into());
-    }
-    let outcome = reviewed.map(|Review { result, creates, .. }| {
-        let result = result.map(|view| if is_early { level_9::stored(view) } else { view });
+    let outcome = review(node, group, &edit).await?.map(|Review { result, creates, .. }| {
         match (result.map(Arc::new), &edit.change) {
             (None, _) => Reply::Deleted,
             (Some(resource), Change::Put { .. }) => Reply::Put { created: creates, resource },
@@ -85,19 +95,27 @@ pub async fn predict(
     Ok(Decision { outcome, index: None })
 }
 
-/// The feature level of a group. A replica that is catching up may show a lower one.
-async fn level(group: &Group) -> Result<u32, SubmitError> {
-    if group.level() < LEVEL_EDITS {
-        group.read_barrier().await?;
+/// Submits an edit, and gives the waiters copies of the budgets that it adds.
+async fn submit(member: &Member, group: &Group, edit: &Edit) -> Result<Decision, SubmitError> {
+    let command = Command::Edit(edit.clone().into());
+    if !member.keeps_copies(group) {
+        return group.submit(command).await.map(Into::into);
     }
-    Ok(group.level())
+
+    // A waiter whose budget has no copy at its turn would be rejected.
+    let queues = || group.read(|state| state.queues_edited_by(edit));
+    member.load_for_waiters(queues()).await?;
+    let applied = group.submit(command).await?;
+    // Others may have arrived meanwhile. The change has happened, whatever becomes of these.
+    let _ = member.load_for_waiters(queues()).await;
+    Ok(applied.into())
 }
 
 /// Reviews an edit and all the names that it reaches, linearizably.
 ///
 /// # Errors
 /// The group is unavailable, or too many reviews are queued.
-pub async fn review(
+async fn review(
     node: &Node,
     group: &Group,
     edit: &Edit,

@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use ratequeue_limiter::{
-    Action, Blocked, Command, Extend, LEVEL_EDITS, LaneName, LeaseId, LeaseView, Load, Phase,
-    Release, Released, Reply, ResourceName,
+    Action, Blocked, Command, Extend, LaneName, LeaseId, LeaseView, Load, Phase, Release, Released,
+    Reply, ResourceName,
 };
 use ratequeue_raft::Group;
 use tokio::time::Instant;
@@ -251,9 +251,7 @@ impl Service {
         let router = Router::new(&self.node, context, RequestKind::LeaseUpdate)?;
         let extend_once = async |group: &Group| {
             authorize(group, extend.lease, &context.caller, Action::Resources).await?;
-            let mut accepted = extend.clone();
-            accepted.feedback.overloaded &= group.level() >= LEVEL_EDITS;
-            let submission = Submission::new(group, Command::Extend(accepted));
+            let submission = Submission::new(group, Command::Extend(extend.clone()));
             let (reply, mut warnings, index) =
                 update(submission, extend.lease, ("used", extend.used.as_ref()), &self.unnamed)
                     .await?;
@@ -303,11 +301,7 @@ impl Service {
 }
 
 fn submit_release(group: &Group, release: &Release) -> Submission {
-    let accepted = match group.level() {
-        LEVEL_EDITS.. => release.clone(),
-        _ => group.read(|state| state.release_at_level_9(release)),
-    };
-    Submission::new(group, Command::Release(accepted))
+    Submission::new(group, Command::Release(release.clone()))
 }
 
 /// Waits for the decision on a release or extend. Returns its reply, warnings and log index.

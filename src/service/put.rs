@@ -19,13 +19,12 @@ use ratequeue_limiter::{
 };
 use ratequeue_raft::{Group, SubmitError};
 
-use super::edit;
+use super::edit::{self, Decision};
 use super::error::{Cause, ServiceError};
 use super::fast::await_holders;
 use super::relay::{REPLY_TIMEOUT, RelayError};
 use super::resources::exists_in;
 use super::router::{RequestKind, Router, not_relayed};
-use super::scoped::Decision;
 use super::{Decided, RequestContext, Routed, Service, copies};
 use crate::config::GLOBAL;
 use crate::node::catalog::Home;

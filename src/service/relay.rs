@@ -16,13 +16,13 @@ use ratequeue_api::caps::HOLD_MS_MAX;
 use ratequeue_api::path::segment;
 use ratequeue_api::{ErrorCode, Problem};
 use ratequeue_limiter::ResourceName;
-use ratequeue_raft::{CallRefused, Calls, NodeId, SubmitError};
+use ratequeue_raft::{CallRefused, Calls, NodeId};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Attempt, RequestContext, Routed};
+use super::RequestContext;
 use crate::node::Node;
 use crate::node::peer_calls::{
     ApiCall, ApiReply, Lost, NODES_TRIED_MAX, PeerAnswer, PeerCall, Verdict,
@@ -256,17 +256,6 @@ pub async fn relay(
         Some(reply) if lost == RelayError::Unreachable => Ok(reply),
         Some(_) | None => Err(lost),
     }
-}
-
-/// Explains the reply of a region that has not been upgraded to a version with the route.
-///
-/// # Errors
-/// That is the reply, or the attempt had failed.
-pub fn unless_unknown_route<T>(attempt: Attempt<T>) -> Attempt<T> {
-    if matches!(&attempt, Ok(Routed::Relayed(reply)) if reply.is_unknown_route()) {
-        return Err(SubmitError::FeatureNotEnabled { behind: None }.into());
-    }
-    attempt
 }
 
 /// Serves peer RPCs.

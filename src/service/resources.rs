@@ -8,11 +8,10 @@ use ratequeue_limiter::{
 };
 use ratequeue_raft::{Group, SubmitError};
 
-use super::edit;
+use super::edit::{self, Decision};
 use super::error::{Cause, ServiceError};
 use super::fast::await_holders;
 use super::router::{Attempt, Handled, RequestKind, Router};
-use super::scoped::Decision;
 use super::{Caller, Decided, RequestContext, Routed, Service, copies, templates};
 use crate::node::Node;
 

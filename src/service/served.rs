@@ -16,11 +16,6 @@ const RISE_WAIT: Duration = Duration::from_secs(5);
 const RISE_POLL: Duration = Duration::from_millis(50);
 
 impl Service {
-    /// The feature level of the global group, which no region exceeds.
-    pub fn level(&self) -> u32 {
-        self.node.member().map_or(LEVEL_SERVED_MIN, |member| member.global.level())
-    }
-
     /// Returns false if [`Service::await_served_level`] is needed. A region never exceeds the level of
     /// the global group, so its level speaks for both.
     pub fn has_served_level(&self) -> bool {

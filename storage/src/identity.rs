@@ -16,7 +16,7 @@ use crate::keys;
 /// The format of a new data directory, which every version opens.
 pub const FORMAT: u32 = 1;
 /// The newest format that this version opens. See [`DataDir::raise_format`].
-pub const FORMAT_MAX: u32 = 6;
+pub const FORMAT_MAX: u32 = 7;
 
 /// A node's identity. Written when the node is assigned to a cluster. Only the format changes later.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,8 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::held::PinnedNode;
-use super::{assert_exit, assert_stderr, cli, run_with_stdin};
+use super::{assert_exit, assert_stderr, cli};
 use crate::harness::{Client, Node};
 
 async fn ok(client: &Client, line: &str) -> String {
@@ -86,46 +85,4 @@ async fn doctor_reports_a_fallback_of_an_override_only_while_it_is_in_use() {
     ok(client, "acquire m:a -- true").await;
     let found = "t:default is in use: it pays for the requests that have no metadata.u on the resource m:a\n";
     assert!(ok(client, "doctor").await.contains(found));
-}
-
-#[tokio::test]
-async fn doctor_names_a_default_instance_in_use_at_level_9_and_after_it() {
-    const IN_USE: &str = "t:default is in use: it pays for the requests that have no lane";
-    let node = PinnedNode::start(9).await;
-    ok(&node.client, "template create tenants --match t:* --rate 99/7d").await;
-    ok(&node.client, "resource create r --rate 99/1s --budget t:{lane}").await;
-    ok(&node.client, "acquire r --lane acme -- true").await;
-    assert!(!ok(&node.client, "doctor").await.contains("fallbacks"));
-    ok(&node.client, "acquire r -- true").await;
-    let report = ok(&node.client, "doctor").await;
-    assert!(report.contains(IN_USE) && report.contains("write t:{lane=default}"), "{report}");
-
-    let node = node.upgraded().await;
-    assert!(ok(&node.client, "doctor").await.contains(IN_USE));
-    ok(&node.client, "resource set r --budget t:{lane}").await;
-    assert!(!ok(&node.client, "doctor").await.contains("fallbacks"));
-}
-
-#[tokio::test]
-async fn a_file_can_gain_its_fallback_at_level_9_and_loses_it_only_at_level_10() {
-    let apply = async |client: &Client, flag: &str, budget: &str, rate: &str| {
-        let file = json!({
-            "templates": {"models": {"match": "m:*", "rate": rate, "budgets": [budget]}},
-            "resources": {"m:own": {"rate": "5/1s", "budgets": [budget]}},
-        });
-        let args = ["resource", "apply", flag, "-"];
-        assert_exit(&run_with_stdin(client, &args, &file.to_string()).await, 0)
-    };
-    let (node, bare, written) = (PinnedNode::start(9).await, "t:{lane}", "t:{lane=default}");
-    ok(&node.client, "template create tenants --match t:* --rate 99/7d").await;
-    apply(&node.client, "--discard-usage", bare, "9/1s").await;
-    apply(&node.client, "--check", written, "9/1s").await;
-    // The command resolves the override itself, because its template would change too.
-    let planned = apply(&node.client, "--dry-run", written, "8/1s").await;
-    assert!(!planned.contains("budgets"), "{planned}");
-
-    let node = node.upgraded().await;
-    assert!(!apply(&node.client, "--dry-run", written, "9/1s").await.contains("fallback removed"));
-    let planned = apply(&node.client, "--dry-run", bare, "9/1s").await;
-    assert_eq!(planned.matches("fallback removed from t:{lane}").count(), 2, "{planned}");
 }

@@ -5,9 +5,8 @@ use std::process::Output;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use super::held::PinnedNode;
 use super::sharing::{assert_contains, assert_fails, cli as ok};
-use super::{assert_exit, assert_stderr, cli, run_with_stdin, text};
+use super::{assert_exit, assert_stderr, cli, run_with_stdin};
 use crate::harness::{Client, InProcessNode, Node};
 
 const PRICES: &str = "input=1,output=2,cache_read=1";
@@ -400,93 +399,4 @@ async fn a_key_that_may_only_read_detects_drift() {
     let check = ["--check", "--api-key", &keys[0]];
     assert_exit(&apply(&node.client, &check, &file("50/month")).await, 0);
     assert_stderr(&apply(&node.client, &check, &file("60/month")).await, 1, &["would change: 1"]);
-}
-
-#[tokio::test]
-async fn doctor_names_the_overrides_from_level_9_that_lack_budgets_or_prices() {
-    let node = PinnedNode::start(9).await;
-    for line in [
-        "template create tenants --match tenant:* --spend 10/month",
-        "template create m --match m:* --rate 9/1s",
-        "template create nested --match m:nested:* --rate 8/1s",
-        "resource create m:tuned --rate 7/1s",
-        &format!("template set m --price {PRICES} --budget tenant:{{lane}}"),
-        "resource create m:later --rate 7/1s",
-    ] {
-        ok(&node.client, line).await;
-    }
-    let findings = async |client: &Client| {
-        let all: Vec<Value> =
-            serde_json::from_slice(&cli(client, "doctor --json").await.stdout).unwrap();
-        let found = all.iter().filter(|it| it["about"] == "overrides");
-        found.map(|it| format!("{} {}", it["found"], it["advice"])).collect::<Vec<_>>()
-    };
-    let early = findings(&node.client).await;
-    assert_eq!(early.len(), 2, "{early:?}");
-    assert_contains(
-        &early[1],
-        &["resource m:tuned lacks the budgets and prices", "at feature level 10"],
-    );
-
-    let node = node.upgraded().await;
-    // Another change of an override does not hide what it lacks.
-    ok(&node.client, "template create fast --rate 6/1s").await;
-    ok(&node.client, "resource set m:tuned --plan fast --follow limits").await;
-    let fixes = [
-        "template set nested --follow budgets --follow prices",
-        "resource set m:tuned --follow budgets --follow prices",
-    ];
-    let found = findings(&node.client).await;
-    assert!(
-        found.len() == 2 && found.iter().zip(fixes).all(|(it, fix)| it.contains(fix)),
-        "{found:?}"
-    );
-    for line in fixes {
-        ok(&node.client, line).await;
-    }
-    assert_eq!(findings(&node.client).await, [""; 0]);
-    assert_eq!(get(&node.client, "m:tuned").await["budgets"], json!(["tenant:{lane=default}"]));
-}
-
-#[tokio::test]
-async fn a_changed_override_from_level_9_gets_the_budgets_that_its_template_gains() {
-    let node = PinnedNode::start(9).await;
-    ok(&node.client, "template create tenants --match tenant:* --spend 10/month").await;
-    ok(&node.client, "template create m --match m:* --rate 9/1s").await;
-    ok(&node.client, "resource create m:tuned --rate 7/1s").await;
-
-    let node = node.upgraded().await;
-    ok(&node.client, "resource set m:tuned --rate 6/1s").await;
-    ok(&node.client, &format!("template set m --price {PRICES} --budget tenant:{{lane}}")).await;
-    let tuned = get(&node.client, "m:tuned").await;
-    assert_eq!(tuned["budgets"], json!(["tenant:{lane}"]));
-    assert_ne!(tuned["prices"], json!({}));
-}
-
-#[tokio::test]
-async fn a_file_converges_at_level_9_and_after_the_upgrade() {
-    let node = PinnedNode::start(9).await;
-    // Neither override could inherit from its template: one lacks the lane's limit, and the other has a
-    // sliding window.
-    let mut file = json!({
-        "templates": {
-            "t": {"match": "t:*", "calendar": "9/day", "placement": "global", "regional_copies": true},
-            "m": {"match": "m:*", "rate": "9/1m", "lanes": {"*": {"max": {"rate": 2}}}},
-        },
-        "resources": {
-            "t:a": {"rate": "9/1s", "regional_copies": false},
-            "m:a": {"concurrency": 1, "lanes": {}},
-            "m:b": {"rate": "20/1m"},
-            "plain": {"rate": "9/1h"},
-        },
-    });
-    converge(&node.client, &file).await;
-    file["resources"]["t:a"] = json!({"rate": "9/1s"});
-    file["resources"]["m:a"] = json!({"concurrency": 1});
-    assert!(!converge(&node.client, &file).await.contains(": changed"));
-
-    let node = node.upgraded().await;
-    converge(&node.client, &file).await;
-    assert_eq!(get(&node.client, "m:b").await["follows"], "m");
-    assert!(text(&cli(&node.client, "resource get m:b").await.stdout).contains("own timeout"));
 }

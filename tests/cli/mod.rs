@@ -12,7 +12,6 @@ mod edits;
 mod errors;
 mod fallbacks;
 mod fast;
-mod held;
 mod inheritance;
 mod input;
 mod inspect;

@@ -2,13 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use ratequeue_api::header::CANCEL;
 use reqwest::Method;
 use serde_json::json;
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success};
 use crate::harness::billing::weekly;
-use crate::harness::{ApiResponse, LEVEL, concurrency, eventually, sleep_until};
+use crate::harness::{LEVEL, concurrency, eventually, sleep_until};
 use crate::machine_lock::MachineLock;
 
 /// The node that simulates the previous release.
@@ -20,11 +19,6 @@ async fn level_at(cluster: &Cluster, id: u64) -> u64 {
     view.is(200).body["groups"][REGION]["feature_level"].as_u64().unwrap()
 }
 
-/// Makes a change that needs the highest level.
-async fn put_plan(cluster: &Cluster, id: u64) -> ApiResponse {
-    cluster.at(id).put("/v1/templates/pro", json!({"limits": concurrency(1)})).await
-}
-
 #[tokio::test]
 async fn the_level_rises_once_the_last_member_supports_it() {
     let _machine = MachineLock::shared();
@@ -32,22 +26,15 @@ async fn the_level_rises_once_the_last_member_supports_it() {
     cluster.node_mut(OLD_NODE).level_max = Some(PREVIOUS);
     cluster.start().await;
     cluster.init().await;
+    // Every node serves clients, whichever version leads.
+    cluster.at(1).create("r", concurrency(1)).await;
     for leader in [OLD_NODE, 1] {
         assert_success(&cluster.cli(&["transfer-leader", "--to", &leader.to_string()]).await);
-        for id in [1, 2, OLD_NODE] {
-            put_plan(&cluster, id).await.problem(503, "feature-not-enabled");
+        for (acquirer, releaser) in [(1, 2), (2, OLD_NODE), (OLD_NODE, 1)] {
+            let held = cluster.at(acquirer).granted("r", json!({})).await.id();
+            cluster.at(releaser).release(&held).await.is(200);
         }
     }
-    // The leader has the newer version, so it knows the feature and names the node that blocks it.
-    put_plan(&cluster, 1).await.problem(503, "feature-not-enabled").assert_detail(&["Node 3"]);
-
-    // Everything else works.
-    cluster.at(1).create("r", concurrency(1)).await;
-    let held = cluster.at(2).granted("r", json!({"load": 0})).await.id();
-    cluster.at(OLD_NODE).release(&held).await.is(200);
-    // No marker can be left yet, so a cleanup gets the lease that stops a late original.
-    let cleanup = cluster.at(2).acquire_with("r", "k", (CANCEL, "unused"), json!({})).await;
-    cluster.at(2).release(&cleanup.is(200).id()).await.is(200);
     for id in [1, 2, OLD_NODE] {
         assert_eq!(level_at(&cluster, id).await, u64::from(PREVIOUS), "node {id}");
     }
@@ -63,9 +50,8 @@ async fn the_level_rises_once_the_last_member_supports_it() {
         })
         .await;
     }
-    // The global group, which holds the names, may raise its level a moment later.
-    let is_accepted = || async { put_plan(&cluster, OLD_NODE).await.is_success().then_some(()) };
-    eventually("the plan is accepted", is_accepted).await;
+    let is_raised = || async { (levels_at(&cluster, OLD_NODE).await == [LEVEL; 2]).then_some(()) };
+    eventually("both levels have risen", is_raised).await;
     cluster.assert_converged(&[1, 2, OLD_NODE]).await;
 
     // A rollback is now impossible: the older version reports the unsupported level and exits
@@ -99,7 +85,7 @@ async fn a_node_that_does_not_support_the_level_cannot_join_or_restart() {
     let message = assert_failure(
         &cluster.cli(&["add-node", "--id", "4"]).await,
         1,
-        &["node 4 supports only feature level 9"],
+        &[&format!("node 4 supports only feature level {PREVIOUS}")],
     );
     assert!(message.contains("install the version that the others run"), "{message}");
     let view = cluster.at(1).get("/v1/cluster").await.is(200).body.clone();
@@ -173,13 +159,13 @@ async fn an_upgraded_region_can_be_rolled_back_while_another_is_not_upgraded() {
 }
 
 #[tokio::test]
-async fn edits_keep_caps_at_level_9_and_mean_the_same_after_the_rise() {
+async fn edits_keep_caps_at_the_previous_level_and_mean_the_same_after_the_rise() {
     let _machine = MachineLock::shared();
     let mut cluster = Cluster::configured(3);
     cluster.node_mut(OLD_NODE).level_max = Some(PREVIOUS);
     cluster.start().await;
     cluster.init().await;
-    assert_eq!(level_at(&cluster, 1).await, 9);
+    assert_eq!(level_at(&cluster, 1).await, u64::from(PREVIOUS));
     let client = cluster.at(1).clone();
     let paths = ["templates/tenants", "resources/tenant:big", "resources/model"];
     let paths = paths.map(|path| format!("/v1/{path}"));
@@ -194,17 +180,8 @@ async fn edits_keep_caps_at_level_9_and_mean_the_same_after_the_rise() {
         client.granted("model", json!({"lane": lane})).await;
     }
     let slots = json!({"match": "tenant:*", "limits": concurrency(1)});
-    client.put(tenants, slots).await.problem(409, "usage-would-be-lost");
+    client.put(tenants, slots).await.problem(409, "template-conflict");
     client.delete("/v1/resources/tenant:acme").await.problem(409, "usage-would-be-lost");
-    for query in ["", "?dry_run=true"] {
-        let plan = json!({"limits": weekly(5)});
-        client
-            .put(&format!("/v1/templates/pro{query}"), plan)
-            .await
-            .problem(503, "feature-not-enabled");
-        let joined = client.patch(&format!("{model}{query}"), json!({"plan": "tenants"})).await;
-        joined.problem(503, "feature-not-enabled");
-    }
     let read = async || {
         let mut definitions = Vec::new();
         for path in &paths {
@@ -213,8 +190,7 @@ async fn edits_keep_caps_at_level_9_and_mean_the_same_after_the_rise() {
         }
         definitions
     };
-    let mut before = read().await;
-    before[2]["budgets"] = json!(["tenant:{lane=default}"]);
+    let before = read().await;
 
     cluster.node_mut(OLD_NODE).stop().await;
     cluster.node_mut(OLD_NODE).level_max = None;
@@ -226,9 +202,8 @@ async fn edits_keep_caps_at_level_9_and_mean_the_same_after_the_rise() {
         let rejected = client.acquire("model", json!({"lane": lane})).await;
         assert_eq!(rejected.is(429).str("budget"), format!("tenant:{lane}"));
     }
-    // The override was stored complete, so it does not follow its template.
+    // The override still follows its template.
     client.patch(tenants, json!({"usage_days": 7})).await.is(200);
-    assert_eq!(client.get(big).await.is(200).body["usage_days"], 0);
-    client.put("/v1/templates/pro", json!({"limits": weekly(5)})).await.is(201);
+    assert_eq!(client.get(big).await.is(200).body["usage_days"], 7);
     cluster.assert_converged(&[1, 2, OLD_NODE]).await;
 }

@@ -22,7 +22,6 @@ mod addresses;
 mod advertise;
 mod backup;
 mod billing;
-mod billing_level;
 mod bootstrap;
 mod bootstrap_auto;
 mod bootstrap_failures;

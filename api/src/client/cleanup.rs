@@ -161,8 +161,8 @@ impl Target {
         Ok(self.release_found(result).await)
     }
 
-    /// Releases the lease in the response to a cleanup: an expired one, or any at feature level 9,
-    /// where a cleanup is an ordinary retry.
+    /// Releases the lease in the response to a cleanup: an expired one, or any from a node that
+    /// retains too many cancelled keys, and so treats a cleanup as an ordinary retry.
     async fn release_found(&self, result: Result<Response, ClientError>) -> Outcome {
         let lease = match result {
             Ok(response) => Some(response.read()?),

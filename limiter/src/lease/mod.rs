@@ -23,7 +23,6 @@ pub(crate) mod lane_turns;
 pub(crate) mod lanes;
 pub(crate) mod late;
 pub(crate) mod level_4_lanes;
-pub(crate) mod level_9;
 pub(crate) mod measure;
 pub(crate) mod overdue;
 pub(crate) mod pool;

@@ -103,14 +103,6 @@ impl BudgetEntry {
         if self.is_marked() { LEVEL_EDITS } else { LEVEL_BUDGETS }
     }
 
-    /// The entry with the meaning that its text has at level 9, where a lone placeholder falls back to
-    /// `default`.
-    #[must_use]
-    pub fn at_level_9(&self) -> Self {
-        let is_bare = self.placeholders().all(|it| it.fallback.is_none());
-        if is_bare && is_short_form(self.text()) { Self(self.text().into()) } else { self.clone() }
-    }
-
     /// The text without any fallback.
     #[must_use]
     pub fn without_fallbacks(&self) -> String {
@@ -290,9 +282,6 @@ mod tests {
             assert_eq!(postcard::from_bytes::<BudgetEntry>(&bytes).unwrap().to_string(), text);
             assert_eq!(entry.level() == LEVEL_EDITS, stored.starts_with(MARK));
         }
-        let lowered = |text| BudgetEntry::new(text).unwrap().at_level_9().to_string();
-        assert_eq!(lowered("t:{lane}"), "t:{lane=default}");
-        assert_eq!(lowered("t:{metadata.a=b}"), "t:{metadata.a=b}");
     }
 
     #[test]

@@ -150,32 +150,6 @@ impl Change {
         }
     }
 
-    /// Gives its budgets the meaning that they have at level 9: see [`BudgetEntry::at_level_9`].
-    pub fn lower_budgets(&mut self) {
-        let lists: Vec<_> = match self {
-            Self::Put {
-                definition: Definition { budgets, shadow_budgets, .. }, omitted, ..
-            } => {
-                let mut lists = vec![&mut budgets.entries, &mut shadow_budgets.entries];
-                if let Omitted::Read(export) = omitted {
-                    lists.extend([&mut export.spec.budgets, &mut export.spec.shadow_budgets]);
-                }
-                lists
-            }
-            Self::Patch { patch, added, .. } => {
-                let mut lists = vec![&mut added.budgets, &mut added.shadow_budgets];
-                for list in [&mut patch.budgets, &mut patch.shadow_budgets] {
-                    if let Patch::Set(entries) = list {
-                        lists.push(entries);
-                    }
-                }
-                lists
-            }
-            Self::Delete { .. } => Vec::new(),
-        };
-        lists.into_iter().flatten().for_each(|entry| *entry = entry.at_level_9());
-    }
-
     /// The limits that the change removes by name.
     pub(crate) fn removed_limits(&self) -> Vec<LimitName> {
         let Self::Patch { patch, .. } = self else { return Vec::new() };

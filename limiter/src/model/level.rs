@@ -16,6 +16,7 @@
 //! | 8 | Spare instances for small templates; a record of removed regions |
 //! | 9 | Regional copies that return from a wrong clock; restoring one region |
 //! | 10 | Definitions that follow their templates; plans; lasting usage that is discarded only on request, and survives a rename; spend without a cap on debt; usage that returns with its period; rows for the leases of a deleted resource; rejecting uncounted loads; a record of whole restores; withdrawing an acquire by its key; conditional releases, pauses and resumes; budgets that need their lane or metadata; earmarks; work that needs a price; leases that another pays for; bills that are itemized, partly estimated, or priced by the holder; outages; open quotas that rise only on evidence |
+//! | 11 | No rules yet |
 
 use serde::{Deserialize, Serialize};
 
@@ -73,11 +74,13 @@ pub const LEVEL_RECOVERY: u32 = 9;
 pub const LEVEL_RESTORES: u32 = 9;
 /// Adds definitions that follow their templates, plans, and usage that is discarded only on request.
 pub const LEVEL_EDITS: u32 = 10;
+/// The level for all rules that this release changes.
+pub const LEVEL_ELEVENTH: u32 = 11;
 /// The level of the previous release. A group below it replays its log and rises, but serves no
 /// clients, and a node that supports less is no peer.
-pub const LEVEL_SERVED_MIN: u32 = LEVEL_RESTORES;
+pub const LEVEL_SERVED_MIN: u32 = LEVEL_EDITS;
 /// The highest level that this version supports.
-pub const LEVEL_MAX: u32 = LEVEL_EDITS;
+pub const LEVEL_MAX: u32 = LEVEL_ELEVENTH;
 
 /// The feature level of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,7 +1,7 @@
 //! A provider that is down for five minutes, under chats without a timeout and a batch with one.
 
 use ratequeue_limiter::{
-    Command, Feedback, FeedbackSpec, LEVEL_MAX, LEVEL_SERVED_MIN, LeaseId, Load, Priority,
+    Command, Feedback, FeedbackSpec, LEVEL_EDITS, LEVEL_MAX, LeaseId, Load, Priority,
     ProviderQuota, Release, ResourceSpec, WorkOutcome,
 };
 
@@ -194,7 +194,7 @@ fn a_batch_with_timeouts_finishes_as_many_jobs_as_without_the_rule() {
                 let history = run(group, overload, jobs, |at| DOWN.contains(&at));
                 (history.batch_successes(), history.batch_rejections())
             };
-            let before = counts(LEVEL_SERVED_MIN, &batch);
+            let before = counts(LEVEL_EDITS - 1, &batch);
             let (alone, beside) = (counts(LEVEL_MAX, &batch), counts(LEVEL_MAX, &with_chats));
             let line = format!("resource {nth}, {overload:?}: {before:?}, {alone:?}, {beside:?}");
             println!("{line}");

@@ -274,9 +274,15 @@ pub struct Cluster {
 impl Cluster {
     /// Bootstraps a group of nodes 1 to `size`, and waits for a leader.
     pub async fn start(size: u64, setup: NodeSetup) -> Self {
+        Self::start_at_level(size, setup, LEVEL_MAX).await
+    }
+
+    /// Like [`Cluster::start`], but every node advertises only this feature level.
+    pub async fn start_at_level(size: u64, setup: NodeSetup, level: u32) -> Self {
         let dirs = (1..=size).map(|node| (node, tempfile::tempdir().unwrap())).collect();
         let mut cluster = Self { network: Arc::default(), dirs, groups: BTreeMap::new(), setup };
         for node in 1..=size {
+            cluster.network.set_level(node, level);
             cluster.open(node).await;
         }
 
@@ -289,7 +295,7 @@ impl Cluster {
         cluster.leader().await;
         // A new leader first raises the feature level. That takes a log entry, so wait for it.
         let is_raised =
-            || cluster.groups.values().all(|group| group.level() == LEVEL_MAX).then_some(());
+            || cluster.groups.values().all(|group| group.level() == level).then_some(());
 
         eventually("the level is raised", is_raised).await;
         cluster

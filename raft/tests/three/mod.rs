@@ -12,6 +12,7 @@
 mod catching_up;
 mod consistency;
 mod failover;
+mod level;
 mod members;
 mod notices;
 mod requests;

@@ -46,7 +46,7 @@ export class Cleanups {
       isDone: false,
       send: async (budgetMs: number, detached: boolean) => {
         try {
-          // A cluster below feature level 10 ignores the header, and returns the lease.
+          // The node returns the lease if the key is shared, or if it retains too many cancelled keys.
           await release(
             leaseOf(await cluster.call(call, { budgetMs, detached, share: detached ? 1 / 2 : 1 })),
           );

@@ -1,6 +1,6 @@
 //! Reads all definitions, and reports unusable budgets, fallbacks in use and outdated overrides.
 
-use ratequeue_limiter::{LEVEL_EDITS, LEVEL_SERVED_MIN};
+use ratequeue_limiter::LEVEL_SERVED_MIN;
 
 use super::finding::Finding;
 use super::{fallbacks, overrides};
@@ -16,15 +16,13 @@ pub async fn findings(polled: &[NodeReport], access: &Access) -> Vec<Finding> {
         group.is_some_and(|group| group.leader.is_some() && group.feature_level >= LEVEL_SERVED_MIN)
     };
     let Some(node) = polled.iter().find(serves) else { return Vec::new() };
-    let mut groups = polled.iter().filter_map(NodeReport::own_group);
-    let can_follow = groups.all(|group| group.feature_level >= LEVEL_EDITS);
-    check(&node.node.http, access, can_follow).await.unwrap_or_else(|why| {
+    check(&node.node.http, access).await.unwrap_or_else(|why| {
         let advice = "retry when all regions are up, with a key that has the `read` scope";
         vec![Finding::warning("skipped", format!("could not check budgets: {why}"), advice)]
     })
 }
 
-async fn check(url: &str, access: &Access, can_follow: bool) -> Result<Vec<Finding>, String> {
+async fn check(url: &str, access: &Access) -> Result<Vec<Finding>, String> {
     let client = access.client(url, REQUEST_TIMEOUT).map_err(|failed| failed.text)?;
     let definitions = Definitions::fetch(&client).await.map_err(|why| why.to_string())?;
     let advice = "create or correct the budget: in the same placement as the resource, or global with \
@@ -34,7 +32,6 @@ async fn check(url: &str, access: &Access, can_follow: bool) -> Result<Vec<Findi
         .await
         .map_err(|why| why.to_string())?;
     let unusable = unusable.into_iter().map(|text| Finding::warning("budgets", text, advice));
-    let in_use = fallbacks::in_use(&client, &definitions, can_follow).await;
-    let in_use = in_use.map_err(|why| why.to_string())?;
-    Ok(unusable.chain(in_use).chain(overrides::lacking(&definitions, can_follow)).collect())
+    let in_use = fallbacks::in_use(&client, &definitions).await.map_err(|why| why.to_string())?;
+    Ok(unusable.chain(in_use).chain(overrides::lacking(&definitions)).collect())
 }

@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use futures::{StreamExt, TryStreamExt, stream};
 use ratequeue_api::ErrorCode;
 use ratequeue_api::client::{Client, ClientError};
-use ratequeue_limiter::BudgetEntry;
+use ratequeue_limiter::{BudgetEntry, LEVEL_EDITS};
 
 use super::finding::Finding;
-use crate::cli::resource::fallbacks::is_old_form;
 use crate::cli::resource::inventory::{Defined, Definitions};
 
 /// Maximum number of concurrent reads.
@@ -17,24 +16,22 @@ const READS_MAX: usize = 16;
 /// Maximum number of definitions that are named for one budget.
 const OWNERS_MAX: usize = 3;
 
-/// Returns a warning for each such budget. Below feature level 10, a node does not write the fallback
-/// that every placeholder has, so `shows_fallbacks` is false.
-pub async fn in_use(
-    client: &Client,
-    all: &Definitions,
-    shows_fallbacks: bool,
-) -> Result<Vec<Finding>, ClientError> {
+/// Returns a warning for each such budget.
+pub async fn in_use(client: &Client, all: &Definitions) -> Result<Vec<Finding>, ClientError> {
     let mut owners = BTreeMap::<_, Vec<_>>::new();
     for owner in all.iter() {
-        let entries = owner.spec.budgets.iter();
-        let entries = entries.map(|it| if shows_fallbacks { it.clone() } else { it.at_level_9() });
-        for entry in entries.filter(is_old_form) {
-            owners.entry(entry).or_default().push(owner);
+        for entry in owner.spec.budgets.iter().filter(|it| is_old_form(it)) {
+            owners.entry(entry.clone()).or_default().push(owner);
         }
     }
     let checks = stream::iter(&owners).map(|(entry, owners)| check(client, entry, owners));
     let found: Vec<_> = checks.buffered(READS_MAX).try_collect().await?;
     Ok(found.into_iter().flatten().collect())
+}
+
+/// Returns true for an entry as earlier releases stored it: its only fallback is `default`.
+fn is_old_form(entry: &BudgetEntry) -> bool {
+    entry.level() < LEVEL_EDITS
 }
 
 async fn check(

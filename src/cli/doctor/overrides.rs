@@ -11,11 +11,11 @@ use crate::cli::resource::own;
 /// Maximum number of definitions that are named.
 const FINDINGS_MAX: usize = 20;
 
-/// Returns a warning for each such definition. `can_follow` is true from feature level 10.
-pub fn lacking(all: &Definitions, can_follow: bool) -> Vec<Finding> {
+/// Returns a warning for each such definition.
+pub fn lacking(all: &Definitions) -> Vec<Finding> {
     // A budget must have neither budgets nor prices.
     let candidates = all.iter().filter(|it| !it.spec.counts(SPEND));
-    let mut found = candidates.filter_map(|it| finding(it, all.above(&it.key)?, can_follow));
+    let mut found = candidates.filter_map(|it| finding(it, all.above(&it.key)?));
     let mut findings: Vec<_> = found.by_ref().take(FINDINGS_MAX).collect();
     let more = found.count();
     findings.extend((more > 0).then(|| {
@@ -25,7 +25,7 @@ pub fn lacking(all: &Definitions, can_follow: bool) -> Vec<Finding> {
     findings
 }
 
-fn finding(own: &Defined, template: &Defined, can_follow: bool) -> Option<Finding> {
+fn finding(own: &Defined, template: &Defined) -> Option<Finding> {
     let (spec, above) = (&own.spec, &template.spec);
     // Each field that is lacking, with the arguments that add it.
     let mut fields = Vec::new();
@@ -51,9 +51,8 @@ fn finding(own: &Defined, template: &Defined, can_follow: bool) -> Option<Findin
 
     let (names, flags): (Vec<_>, Vec<_>) = fields.into_iter().unzip();
     let kind = if own.is_template() { "template" } else { "resource" };
-    let when = if can_follow { "" } else { "once the cluster is at feature level 10, " };
     let advice = format!(
-        "unless that is intended, {when}run `ratequeue {kind} set {} {}`",
+        "unless that is intended, run `ratequeue {kind} set {} {}`",
         own.name,
         flags.join(" ")
     );

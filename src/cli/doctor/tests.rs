@@ -7,6 +7,7 @@ use ratequeue_api::cluster::{
     ClusterView, DiskView, FilesView, HealthProblem, NodeHealth, NodeReport, NodeStanding,
     NodeView, NodesView, RoomView,
 };
+use ratequeue_limiter::{LEVEL_MAX, LEVEL_SERVED_MIN};
 use serde_json::json;
 
 use super::distant::Grants;
@@ -25,7 +26,7 @@ fn healthy_report() -> NodeReport {
         version: "1.0.0".to_owned(),
         uptime_ms: 1,
         ready: true,
-        feature_level_max: 9,
+        feature_level_max: LEVEL_MAX,
         disk: Some(disk),
         groups: BTreeMap::new(),
         now_ms: Some(1_000_000),
@@ -39,7 +40,7 @@ fn healthy_report() -> NodeReport {
 fn healthy_probes() -> Vec<NodeProbe> {
     let group = json!({
         "role": "follower", "leader": 1, "term": 4, "settled": true, "followers": {}, "voters": [1, 2, 3],
-        "learners": [], "last_log_index": 9, "applied_index": 9, "lag": 0, "feature_level": 9, "digest": "0"
+        "learners": [], "last_log_index": 9, "applied_index": 9, "lag": 0, "feature_level": LEVEL_MAX, "digest": "0"
     });
 
     let node = |id: u64| NodeView {
@@ -198,7 +199,8 @@ fn a_lost_region_is_removed_rather_than_replaced() {
 #[test]
 fn a_node_that_is_too_old_for_a_rolling_upgrade_needs_a_full_stop() {
     let mixed = problems_after(|nodes| {
-        nodes[2].seen.as_mut().unwrap().items[2].report.as_mut().unwrap().feature_level_max = 8;
+        nodes[2].seen.as_mut().unwrap().items[2].report.as_mut().unwrap().feature_level_max =
+            LEVEL_SERVED_MIN - 1;
     });
     assert!(mixed.contains("nodes [3] are too old") && mixed.contains("stop all nodes"), "{mixed}");
 }

@@ -48,9 +48,6 @@ pub fn between(old: &ResourceView, new: &ResourceView) -> Vec<String> {
     let mut changes: Vec<_> = differing(&before, &after).map(describe).collect();
     changes.extend(fallbacks::removed(old, new));
     if !own::inherits(new) {
-        // Below feature level 10, an override is detached from its template.
-        let left = old.template.iter().filter(|_| new.template.is_none());
-        changes.extend(left.map(|template| format!("template: {} -> {NONE}", json!(template))));
         return changes;
     }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use ratequeue_api::{ResourcePatch, ResourceView};
-use ratequeue_limiter::{BudgetEntry, LEVEL_EDITS};
+use ratequeue_limiter::BudgetEntry;
 
 use crate::exit::{Exit, Failed};
 
@@ -73,20 +73,6 @@ pub fn replace(
         }
     }
     Ok(())
-}
-
-/// Spells the budgets of a view as a node below feature level 10 does.
-pub fn spell_for_level_9(view: &mut ResourceView) {
-    for text in view.budgets.iter_mut().chain(&mut view.shadow_budgets) {
-        if let Some(entry) = BudgetEntry::new(text).ok().filter(is_old_form) {
-            *text = entry.without_fallbacks();
-        }
-    }
-}
-
-/// Returns true for an entry as earlier releases stored it: its only fallback is `default`.
-pub fn is_old_form(entry: &BudgetEntry) -> bool {
-    entry.level() < LEVEL_EDITS
 }
 
 /// The server reports an invalid entry.

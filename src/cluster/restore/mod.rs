@@ -14,10 +14,10 @@ mod templates;
 use futures::future::join_all;
 use ratequeue_api::cluster::NodeView;
 use ratequeue_limiter::{
-    BadName, Command, LEVEL_EDITS, LEVEL_RESTORES, LostNode, NameSample, Placement, Refusal,
-    RegionRestore, ResourceName, State,
+    BadName, Command, LEVEL_RESTORES, LostNode, NameSample, Placement, Refusal, RegionRestore,
+    ResourceName, State,
 };
-use ratequeue_raft::{Group, NodeId, Transport};
+use ratequeue_raft::{Group, NodeId};
 
 use super::book::AddressBook;
 use super::survey::response_timeout;
@@ -101,10 +101,6 @@ pub(super) async fn has_backup(
     member: &Member,
     new: &NodeView,
 ) -> Result<bool, PeerError> {
-    let level = member.regions.peers().and_then(|peers| peers.feature_level(new.id));
-    if level.is_some_and(|level| level < LEVEL_RESTORES) {
-        return Ok(false);
-    }
     let call = PeerCall::RestoresRegion;
     let answer = member.regions.call_node(new, &call, response_timeout(node)).await?;
     let PeerAnswer::RestoresRegion(has_backup) = answer else { return Err(PeerError::Failed) };
@@ -224,10 +220,6 @@ pub async fn own_status(node: &Node) -> RestoreStatus {
 async fn status(node: &Node, member: &Member, new: &NodeView) -> Result<RestoreStatus, PeerError> {
     if new.id == node.options.id {
         return Ok(own_status(node).await);
-    }
-    let level = member.regions.peers().and_then(|peers| peers.feature_level(new.id));
-    if level.is_some_and(|level| level < LEVEL_EDITS) {
-        return Ok(RestoreStatus::default());
     }
     let call = PeerCall::RestoreStatus;
     let answer = member.regions.call_node(new, &call, response_timeout(node)).await?;

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use ratequeue_api::lease::Load as WireLoad;
-use ratequeue_api::{AcquireRequest, Lease, ReleaseRequest, ResourceView};
+use ratequeue_api::{AcquireRequest, Lease, ReleaseRequest};
 use ratequeue_limiter::caps::{BUDGETS_MAX, PRICES_MAX};
 use ratequeue_limiter::{
-    BadName, BillDetails, BillTerms, BillView, BudgetEntry, LEVEL_EDITS, Load, PriceKey,
-    ResourceName, ResourceSpec,
+    BadName, BillDetails, BillTerms, BillView, BudgetEntry, Load, PriceKey, ResourceName,
 };
 
 use crate::http::problem::Failure;
@@ -88,13 +87,4 @@ fn names<T>(
 ) -> Result<Option<Vec<T>>, Failure> {
     let names = texts.map(|texts| texts.iter().map(|text| parse(text)).collect());
     names.transpose().map_err(|why| Failure::bad_request(format!("{field}: {why}.")))
-}
-
-/// Sets the budgets of a response. Below level 10 every placeholder has the fallback `default`, which
-/// the nodes of the previous release cannot parse, so it is left out.
-pub fn add_budgets(resource: &mut ResourceView, spec: &ResourceSpec, level: u32) {
-    let spell =
-        if level < LEVEL_EDITS { BudgetEntry::without_fallbacks } else { BudgetEntry::to_string };
-    resource.budgets = spec.budgets.iter().map(spell).collect();
-    resource.shadow_budgets = spec.shadow_budgets.iter().map(spell).collect();
 }

@@ -278,10 +278,9 @@ fn resource_patch(change: &WireResourcePatch) -> Result<ResourcePatch, Failure> 
     })
 }
 
-/// Converts a resource for a cluster at a feature level.
-pub fn resource_view(view: &ResourceView, placement: &str, level: u32) -> WireResourceView {
+/// Converts a resource.
+pub fn resource_view(view: &ResourceView, placement: &str) -> WireResourceView {
     let mut resource = settings(&view.spec);
-    billing::add_budgets(&mut resource, &view.spec, level);
     resource.name = view.name.template_name().to_owned();
     resource.placement = placement.to_owned();
     resource.template = view.template.as_ref().map(|name| name.template_name().to_owned());

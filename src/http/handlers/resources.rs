@@ -24,7 +24,7 @@ use crate::http::response::json_response;
 use crate::service::{Page, PageQuery, ResourceQuery, Service};
 
 fn resource_response(view: &ResourceView, group: &Group, warnings: Vec<String>) -> Response {
-    let mut resource = convert::resource_view(view, group.name(), group.level());
+    let mut resource = convert::resource_view(view, group.name());
     resource.warnings = warnings;
     versioned(&resource, view.version)
 }
@@ -251,8 +251,7 @@ pub async fn list(
 
     let no_instances = params.instances == Some(false);
     let query = ResourceQuery { page, filter: ResourceFilter { prefix, template, no_instances } };
-    let level = service.level();
-    Ok(service.list_resources(query, move |page| page_response(page, level)).await?)
+    Ok(service.list_resources(query, page_response).await?)
 }
 
 /// Validates the `prefix` of a list.
@@ -271,12 +270,10 @@ pub fn name_cursor(cursor: Option<&str>) -> Result<Option<ResourceName>, Failure
     page_cursor(cursor)?.map(ResourceName::new).transpose().map_err(|_| bad_cursor())
 }
 
-fn page_response(Page { items, more, unreachable }: Page<ResourceView>, level: u32) -> Response {
+fn page_response(Page { items, more, unreachable }: Page<ResourceView>) -> Response {
     let next_cursor = items.last().filter(|_| more).map(|(view, _)| view.name.to_string());
-    let items: Vec<_> = items
-        .iter()
-        .map(|(view, placement)| convert::resource_view(view, placement, level))
-        .collect();
+    let items: Vec<_> =
+        items.iter().map(|(view, placement)| convert::resource_view(view, placement)).collect();
     json_response(&List { items, next_cursor, unreachable })
 }
 

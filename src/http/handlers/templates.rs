@@ -19,13 +19,9 @@ use crate::http::response::json_response;
 use crate::node::peer_calls::TemplateView;
 use crate::service::{Page, PageQuery, Service, template_view};
 
-fn detail(
-    TemplateView { view, instances }: &TemplateView,
-    placement: &str,
-    level: u32,
-) -> WireTemplateView {
+fn detail(TemplateView { view, instances }: &TemplateView, placement: &str) -> WireTemplateView {
     let mut template = WireTemplateView::default();
-    template.base = convert::resource_view(view, placement, level);
+    template.base = convert::resource_view(view, placement);
     template.pattern = view.pattern.as_ref().map(ToString::to_string);
     template.instances = *instances;
     template
@@ -33,7 +29,7 @@ fn detail(
 
 fn template_response(view: &ResourceView, group: &Group, warnings: Vec<String>) -> Response {
     let counted = group.read(|state| template_view(state, view.clone()));
-    let mut template = detail(&counted, group.name(), group.level());
+    let mut template = detail(&counted, group.name());
     template.warnings = warnings;
     versioned(&template, view.version)
 }
@@ -143,13 +139,11 @@ pub async fn list(
         max: page_items(params.limit)?,
         readable: request.caller().readable(),
     };
-    let level = service.level();
-    Ok(service.list_templates(query, move |page| page_response(page, level)).await?)
+    Ok(service.list_templates(query, page_response).await?)
 }
 
-fn page_response(Page { items, more, unreachable }: Page<TemplateView>, level: u32) -> Response {
-    let items: Vec<_> =
-        items.iter().map(|(view, placement)| detail(view, placement, level)).collect();
+fn page_response(Page { items, more, unreachable }: Page<TemplateView>) -> Response {
+    let items: Vec<_> = items.iter().map(|(view, placement)| detail(view, placement)).collect();
     let next_cursor = items.last().filter(|_| more).map(|last| last.name.clone());
     json_response(&List { items, next_cursor, unreachable })
 }

@@ -4,7 +4,7 @@
 
 use ratequeue_api::acquire::Cancel;
 use ratequeue_limiter::{
-    Acquire, Command, FastRequest, LEVEL_EDITS, LeaseView, Miss, Phase, Reply, State, Withdraw,
+    Acquire, Command, FastRequest, LeaseView, Miss, Phase, Reply, State, Withdraw,
 };
 use ratequeue_raft::{Applied, Group};
 use tokio::time::Instant;
@@ -93,9 +93,7 @@ impl AcquireItem {
     /// Builds the item's command. If a cleanup cannot leave a marker, it repeats the acquire instead, and
     /// its client releases the lease. That also stops a late original.
     fn command(&self, member: &Member, guard: &DisconnectGuard) -> Command {
-        let can_mark =
-            |state: &State| state.feature_level() >= LEVEL_EDITS && state.has_marker_space();
-        match self.cancel.filter(|_| guard.group.read(can_mark)) {
+        match self.cancel.filter(|_| guard.group.read(State::has_marker_space)) {
             Some(cancel) => {
                 let (acquire, is_shared) = (self.acquire.clone(), cancel == Cancel::Shared);
                 Command::Withdraw(Box::new(Withdraw { acquire, is_shared }))

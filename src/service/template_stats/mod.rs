@@ -150,7 +150,6 @@ impl Service {
             let instances = Instances { group, template: view.name, pattern, min_utilization };
             Ok((self.scans.page(instances, view.effective_index, query).await?, None))
         };
-        let attempt = router.by_resource(name, read).await;
-        self.keep_resource_in_region(name, super::relay::unless_unknown_route(attempt))
+        self.keep_resource_in_region(name, router.by_resource(name, read).await)
     }
 }

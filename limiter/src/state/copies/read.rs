@@ -1,22 +1,19 @@
 //! The reads from which a node builds views, confirmations and reports.
 
 use std::borrow::Cow;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::caps;
-use crate::collections::prefixes::under;
 use crate::limit::Counter;
 use crate::model::budget_entry::BudgetEntry;
 use crate::model::calendar::Calendar;
-use crate::model::command::{Acquire, Command, PutClaimed};
+use crate::model::command::Acquire;
 use crate::model::copies::{BudgetView, ChargeBudgets, LimitView};
 use crate::model::edit::Edit;
 use crate::model::hash::stored_of;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::name::{Placement, ResourceName};
 use crate::model::outcome::{LimitUsage, ResourceUsage, ResourceView};
-use crate::model::patch::Patch;
 use crate::model::payer::Payer;
 use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;
@@ -136,40 +133,10 @@ impl State {
         self.queues(busy, |spec| spec.budget_entries().map(|(entry, _)| entry.clone()).collect())
     }
 
-    /// The queues that a change of a definition may give new budgets, with those budgets.
+    /// The queues that an edit may give new budgets, with those budgets. It errs toward more budgets,
+    /// which cost only a copy.
     #[must_use]
-    #[expect(clippy::wildcard_enum_match_arm, reason = "few commands change a definition")]
-    pub fn queues_changed_by(&self, command: &Command) -> Vec<QueueCursor> {
-        let of_spec = |spec: &ResourceSpec| [&spec.budgets[..], &spec.shadow_budgets].concat();
-        let pattern_of = |name| self.records.resources.get(self.find_resource(name)?)?.pattern();
-        let (name, pattern, entries) = match command {
-            Command::PutResource(put) | Command::PutClaimed(PutClaimed { put, .. }) => {
-                (&put.resource, put.pattern.as_ref(), of_spec(&put.spec))
-            }
-            Command::PatchResource(change) => {
-                let lists = [&change.patch.budgets, &change.patch.shadow_budgets].into_iter();
-                let set = lists.filter_map(|list| match list {
-                    Patch::Set(entries) => Some(entries.clone()),
-                    Patch::Keep | Patch::Reset => None,
-                });
-                (&change.resource, pattern_of(&change.resource), set.flatten().collect())
-            }
-            Command::DeleteResource(delete) => {
-                let pattern = pattern_of(&delete.resource);
-                let heir = self.template_above(&delete.resource, pattern);
-                (&delete.resource, pattern, heir.map(|it| of_spec(&it.spec)).unwrap_or_default())
-            }
-            Command::Edit(edit) => return self.queues_edited_by(edit),
-            _ => return Vec::new(),
-        };
-        let entries = |_: &ResourceSpec| entries.clone();
-        let Some(pattern) = pattern else { return self.queues(self.find_resource(name), entries) };
-        let instances = under(&self.indexes.busy, pattern.prefix(), Bound::Unbounded);
-        self.queues(instances.map(|(_, id)| *id), entries)
-    }
-
-    /// Like [`State::queues_changed_by`]. It errs toward more budgets, which cost only a copy.
-    fn queues_edited_by(&self, edit: &Edit) -> Vec<QueueCursor> {
+    pub fn queues_edited_by(&self, edit: &Edit) -> Vec<QueueCursor> {
         let name = &edit.resource;
         let pattern = edit.change.pattern().or_else(|| self.template_named(name)?.pattern());
         let own = self.template_named(name).and_then(|record| record.own());

@@ -33,7 +33,7 @@ impl Edit {
     }
 }
 
-/// The checks of the commands below level 10. Their node checks the rest when it reviews the edit.
+/// The checks of the commands below level 10. Their node had checked the rest.
 impl State {
     /// Checks a new spec of a resource, or of the template with this pattern.
     pub(crate) fn check_definition_scope(

@@ -39,12 +39,6 @@ impl State {
         self.indexes.name_index.find(self.indexes.name_index.hash(name), is).map(ResourceId)
     }
 
-    /// Returns true if the response to a request is retained, so that a retry would get it.
-    #[must_use]
-    pub fn has_request(&self, request: &RequestId) -> bool {
-        self.find_request(request).is_some()
-    }
-
     /// Finds the lease or change with this request id.
     pub(crate) fn find_request(&self, request: &RequestId) -> Option<Retained> {
         let is = |number: u64| match Retained::from_number(number) {

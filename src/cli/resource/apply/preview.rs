@@ -9,14 +9,13 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 use ratequeue_api::client::{Client, ClientError, EditOptions};
 use ratequeue_api::{ErrorCode, Problem, Resource, ResourceView};
-use ratequeue_limiter::{LEVEL_EDITS, SPEND};
-use tokio::sync::OnceCell;
+use ratequeue_limiter::SPEND;
 
 use super::entry::Entry;
 use crate::cli::messages::rejection;
 use crate::cli::resource::impact::Impact;
 use crate::cli::resource::inventory::{Defined, config_of};
-use crate::cli::resource::{diff, fallbacks, own, spend};
+use crate::cli::resource::{diff, own, spend};
 use crate::http::validate;
 
 /// The effect of applying a definition.
@@ -38,15 +37,13 @@ pub struct Previewer<'a> {
     impact: &'a Impact,
     /// The keys of the templates that a dry run would have written by now.
     pending: Mutex<BTreeSet<String>>,
-    /// True if the cluster is too old to store which fields are inherited.
-    spells_out: OnceCell<bool>,
 }
 
 impl<'a> Previewer<'a> {
     pub fn new(client: &Client, mut options: EditOptions, impact: &'a Impact) -> Self {
         options.dry_run = true;
         let client = client.clone().with_warning_handler(|_| {});
-        Self { client, options, impact, pending: Mutex::default(), spells_out: OnceCell::new() }
+        Self { client, options, impact, pending: Mutex::default() }
     }
 
     /// Makes later previews assume that this template has been written.
@@ -108,20 +105,8 @@ impl<'a> Previewer<'a> {
                 new.warnings = response?.warnings;
             }
         }
-        if self.spells_out().await {
-            (new.follows, new.uncapped_waits) = (None, false);
-            fallbacks::spell_for_level_9(&mut new);
-        }
         let followed = current.and_then(|current| following(current, &parents));
         Ok(preview(entry, config, current, followed.as_ref().or(current), new))
-    }
-
-    async fn spells_out(&self) -> bool {
-        let is_early = async || {
-            let groups = self.client.cluster().await.map(|it| it.groups).unwrap_or_default();
-            groups.values().any(|group| group.feature_level < LEVEL_EDITS)
-        };
-        *self.spells_out.get_or_init(is_early).await
     }
 }
 

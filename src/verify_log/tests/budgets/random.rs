@@ -2,8 +2,8 @@
 
 use rand::seq::{IndexedRandom, SliceRandom};
 use ratequeue_limiter::{
-    Basis, BillDetails, BillTerms, Call, Change, DeleteResource, Detach, LEVEL_EDITS, LaneKey,
-    LaneSpec, Patch, SetUsage,
+    Basis, BillDetails, BillTerms, Call, Change, DeleteResource, Detach, LEVEL_EDITS,
+    LEVEL_SERVED_MIN, LaneKey, LaneSpec, Patch, SetUsage,
 };
 
 use super::*;
@@ -266,8 +266,12 @@ impl History {
 /// Runs one random history, asserts that it has no breach, and returns its decisions.
 fn run(seed: u64) -> Vec<Decision> {
     let (random, has_edits) = (StdRng::seed_from_u64(seed), seed % 2 == 1);
-    // A quarter of the histories begin at the previous feature level.
-    let group = Group::at_level(LEVEL_MAX - u32::from(seed.is_multiple_of(4)));
+    // A quarter of the histories begin before the edits, and a quarter at the previous level.
+    let group = Group::at_level(match seed % 4 {
+        0 => LEVEL_EDITS - 1,
+        1 => LEVEL_SERVED_MIN,
+        _ => LEVEL_MAX,
+    });
     let mut history = History { group, random, day: 0, has_edits };
     // Define everything except the override `tenant:a`, which a later put may create.
     let puts = DEFINITIONS[..5].iter().map(|name| history.define(name)).collect();
