@@ -1,6 +1,6 @@
 # Three nodes on one machine, for evaluation. They bootstrap automatically and tolerate one failure.
 #
-#   docker build -f deploy/Containerfile -t ratequeue:0.8.0 .
+#   docker build -f deploy/Containerfile -t ratequeue:0.9.0 .
 #   docker compose -f deploy/compose.yaml up
 #
 # The nodes serve the dashboard and the API on http://127.0.0.1:7601 to 7603.
@@ -9,7 +9,7 @@
 name: ratequeue
 
 x-node: &node
-  image: ratequeue:0.8.0
+  image: ratequeue:0.9.0
   # The image is not published, so one with this name in a public registry is not RateQueue's.
   pull_policy: never
   # --insecure allows plain text: peer ports are reachable only on the Compose network, and client

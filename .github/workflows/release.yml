@@ -1,4 +1,4 @@
-# Builds and publishes a release when a tag such as v0.8.0 is pushed, once CI and the long suites
+# Builds and publishes a release when a tag such as v0.9.0 is pushed, once CI and the long suites
 # have passed on that commit.
 #
 # The `release` environment must be a trusted publisher of ratequeue and ratequeue-server on PyPI and

@@ -20,4 +20,4 @@ generatorOptions:
 # The image is not published. Build it (docs/operating/containers.md), push it to your registry and set newName.
 images:
   - name: ratequeue
-    newTag: 0.8.0
+    newTag: 0.9.0

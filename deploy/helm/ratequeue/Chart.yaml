@@ -2,5 +2,5 @@ apiVersion: v2
 name: ratequeue
 description: One region of RateQueue, a replicated rate limiter with a queue
 type: application
-version: 0.8.0
-appVersion: 0.8.0
+version: 0.9.0
+appVersion: 0.9.0

@@ -3,7 +3,7 @@
 replicas: 3
 
 # The image is not published. Build it (docs/operating/containers.md) and push it to your registry.
-# A string works too: --set image=REGISTRY/ratequeue:0.8.0
+# A string works too: --set image=REGISTRY/ratequeue:0.9.0
 image:
   repository: ratequeue
   # Empty selects the chart's appVersion.
