@@ -153,9 +153,9 @@ def test_a_release_keeps_its_usage_while_a_feature_is_not_enabled(
     assert client.stats(name)["limits"]["tpm"]["used"] == 40
 
 
-def test_a_cluster_at_the_previous_feature_level_rejects_only_the_new_features(tmp_path: Path) -> None:
+def test_a_cluster_at_the_previous_feature_level_serves_presets_and_plans(tmp_path: Path) -> None:
     with Cluster(tmp_path, {"eu": 1}) as cluster:
-        cluster.environment["RATEQUEUE_FEATURE_LEVEL_MAX"] = "9"
+        cluster.environment["RATEQUEUE_FEATURE_LEVEL_MAX"] = "10"
         cluster.start()
         with ratequeue.Client(cluster.url) as client:
             view = client.resources.put("model", ratequeue.presets.openai(rpm=600, tpm=100_000))
@@ -163,9 +163,8 @@ def test_a_cluster_at_the_previous_feature_level_rejects_only_the_new_features(t
             with client.acquire("model", 100) as lease:
                 lease.report(40)
             assert [row["used"] for row in client.daily_usage()] == [40]
-        with ratequeue.Client(cluster.url, retry_timeout=1) as client, pytest.raises(ratequeue.Unavailable) as raised:
-            client.templates.put("plan", ratequeue.presets.openai())
-    assert (raised.value.code, raised.value.no_effect) == ("feature-not-enabled", True)
+            client.templates.put("pro", ratequeue.presets.openai(rpm=5))
+            assert client.resources.put("member", {"plan": "pro"})["limits"]["rpm"]["quota"] == 5
 
 
 def test_the_local_fallback_ignores_an_unknown_kind_of_limit(
