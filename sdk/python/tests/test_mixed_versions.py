@@ -41,6 +41,7 @@ def with_new_fields(value: Any) -> Any:
     return {**nested, "novel": {"a": [1]}} if {"id", "name", "kind", "code", "items"} & value.keys() else nested
 
 
+@pytest.mark.simulated
 def test_unknown_response_fields_are_ignored(proxy: Gateway, make: Make) -> None:
     name = make(slots=1)
     proxy.rewrite = with_new_fields
@@ -153,6 +154,7 @@ def test_a_release_keeps_its_usage_while_a_feature_is_not_enabled(
     assert client.stats(name)["limits"]["tpm"]["used"] == 40
 
 
+@pytest.mark.simulated
 def test_a_cluster_at_the_previous_feature_level_serves_presets_and_plans(tmp_path: Path) -> None:
     with Cluster(tmp_path, {"eu": 1}) as cluster:
         cluster.environment["RATEQUEUE_FEATURE_LEVEL_MAX"] = "10"
@@ -167,6 +169,7 @@ def test_a_cluster_at_the_previous_feature_level_serves_presets_and_plans(tmp_pa
             assert client.resources.put("member", {"plan": "pro"})["limits"]["rpm"]["quota"] == 5
 
 
+@pytest.mark.simulated
 def test_the_local_fallback_ignores_an_unknown_kind_of_limit(
     proxy: Gateway, make: Make, caplog: pytest.LogCaptureFixture
 ) -> None:

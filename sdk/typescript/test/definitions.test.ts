@@ -1,5 +1,6 @@
 /** Changes of definitions against a real node: inheritance, plans, currency, dry runs and discarded usage. */
 
+import "./clock.js";
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { type TestContext, test } from "node:test";
