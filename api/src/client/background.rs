@@ -1,5 +1,7 @@
 //! Releases that no caller waits for.
 
+use std::time::Duration;
+
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
@@ -10,6 +12,8 @@ use super::cleanup::Cleanups;
 const RETRIES_MAX: usize = 10_000;
 /// The number of those releases that are sent at once, which bounds their connections.
 const TURNS_MAX: usize = 32;
+/// The interval at which a cancellation is repeated while tasks remain.
+const CANCEL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The background tasks of a client and its clones. There is at most one for each lease or acquire,
 /// and each has a time limit.
@@ -70,7 +74,7 @@ impl Client {
         let tasks = &self.background.tasks;
         // A cancelled task may start another one.
         while tasks.send(()).is_ok() {
-            tokio::task::yield_now().await;
+            let _ = tokio::time::timeout(CANCEL_INTERVAL, tasks.closed()).await;
         }
     }
 }
