@@ -7,6 +7,7 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <pthread.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -14,7 +15,6 @@
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/mman.h>
-#include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/uio.h>
 #include <time.h>
@@ -84,7 +84,7 @@ int epoll_wait(int poll, struct epoll_event *events, int count, int timeout_ms) 
   NEXT(epoll_wait);
   if (role == UNKNOWN) {
     char name[16] = "";
-    prctl(PR_GET_NAME, name);
+    pthread_getname_np(pthread_self(), name, sizeof name);
     role = strcmp(name, "consensus") ? REQUESTS : OTHER;
     charged_cpu_ns = now_ns(CLOCK_THREAD_CPUTIME_ID);
   }

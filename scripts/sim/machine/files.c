@@ -94,6 +94,8 @@ PUBLIC int epoll_ctl(int set, int what, int file, struct epoll_event *event) {
     if (file_of[set].copied) set = file_of[set].copied;
     file_of[file].set = set;
     if (of_file(file)) of_file(file)->set[file_of[file].end] = (int16_t)set;
+    /* The descriptor may be ready already, while another thread waits for the set. */
+    touch(me, set);
   }
   return (int)told(result);
 }

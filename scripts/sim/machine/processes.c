@@ -171,10 +171,11 @@ PUBLIC pid_t fork(void) {
 PUBLIC pid_t vfork(void) { return fork_aside(); }
 
 /* Returns a copy of a new program's environment that keeps it in the simulation, even if its parent has cleared the
-   environment or preloads another library. That library's calls then reach this one. */
-static char **simulated_environment(char *const *given) {
+   environment or preloads another library. That library's calls then reach this one. An empty MACHINE keeps it out. */
+static char *const *simulated_environment(char *const *given) {
   size_t count = 0, kept = 0;
-  while (given && given[count]) count++;
+  for (; given && given[count]; count++)
+    if (!strcmp(given[count], "MACHINE=")) return given;
   char **copy = calloc(count + 3, sizeof *copy);
   const char *others = "";
   for (size_t at = 0; at < count; at++)

@@ -107,9 +107,13 @@ PUBLIC void machine_wall(pid_t pid, int ahead_s, int rate) {
 
 PUBLIC int clock_gettime(clockid_t clock, struct timespec *time) {
   if (!takes_part()) return (int)told(SYS(SYS_clock_gettime, clock, time, 0, 0, 0, 0));
-  *time = to(clock_of(clock));
+  /* Computing takes no time. */
+  *time = to(clock == CLOCK_THREAD_CPUTIME_ID ? 0 : clock_of(clock));
   return 0;
 }
+
+/* libfaketime reads the clock by this name. */
+PUBLIC int __clock_gettime(clockid_t clock, struct timespec *time) __attribute__((alias("clock_gettime"), nonnull(2), nothrow, leaf));
 
 PUBLIC int gettimeofday(struct timeval *restrict time, void *restrict zone) {
   if (!takes_part()) return (int)told(SYS(SYS_gettimeofday, time, zone, 0, 0, 0, 0));

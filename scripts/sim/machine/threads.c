@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <linux/futex.h>
 #include <signal.h>
+#include <stdio.h>
 #include <sys/syscall.h>
 
 /* What a wait is for, if not for a word in memory. */
@@ -231,6 +232,19 @@ PUBLIC int pthread_detach(pthread_t handle) {
   if (t >= 0 && machine->thread[t].state == DEAD) machine->thread[t].state = FREE;
   else if (t >= 0) machine->thread[t].is_detached = 1;
   return real(handle);
+}
+
+/* The kernel has one name for all fibers of a process. These two serve only a thread's own name. */
+static __thread char own_name[16];
+
+PUBLIC int pthread_setname_np(pthread_t handle, const char *name) {
+  if (handle == pthread_self()) snprintf(own_name, sizeof own_name, "%s", name);
+  return 0;
+}
+
+PUBLIC int pthread_getname_np(pthread_t handle, char *name, size_t size) {
+  snprintf(name, size, "%s", handle == pthread_self() ? own_name : "");
+  return 0;
 }
 
 PUBLIC int sched_yield(void) {
