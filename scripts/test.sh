@@ -1,21 +1,18 @@
 #!/usr/bin/env bash
-# Runs one tier of the Rust tests: scripts/test.sh quick | system | timed | release
-# `scripts/test.sh build` only compiles them.
+# Runs one tier of the Rust tests: scripts/test.sh quick | system | nightly
+# With a second argument `build`, it only compiles them.
 #
 # Each test is in the first of these tiers that matches:
-#   release   the modules that tests/system.txt marks as such
-#   timed     the name of the test, or of its module, starts with `timed`
-#   system    the rest of tests/system.txt
+#   nightly   its name starts with `nightly_`
+#   system    its name or its module's starts with `slow`, or it is in one of the binaries below
 #   quick     every other test
 #
-# Uses cargo-nextest where it is installed, and otherwise cargo test, which takes twice as long.
+# Uses cargo-nextest where it is installed, and otherwise cargo test, which takes longer.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 cargo=${CARGO:-cargo}
-mapfile -t system_targets < <(sed -n 's/^target //p' tests/system.txt)
-mapfile -t system_names < <(sed -n 's/^name //p' tests/system.txt)
-mapfile -t release_names < <(sed -n 's/^release //p' tests/system.txt)
+system_targets=(cluster crash_points model simulations)
 mapfile -t quick_targets < <(
   "$cargo" metadata --locked --no-deps --format-version 1 | python3 -c '
 import json, sys
@@ -27,34 +24,29 @@ quick=(--lib "${quick_targets[@]/#/--test=}")
 system=("${system_targets[@]/#/--test=}")
 all=("${quick[@]}" "${system[@]}")
 
-[ "${1:-}" != build ] || exec "$cargo" test --workspace --locked --no-run "${all[@]}"
+case "$*" in
+  "quick build") exec "$cargo" test --workspace --locked --no-run "${quick[@]}" ;;
+  "system build" | "nightly build") exec "$cargo" test --workspace --locked --no-run "${all[@]}" ;;
+esac
 
 if "$cargo" nextest --version >/dev/null 2>&1; then
-  # Most tests wait more than they compute.
-  run=("$cargo" nextest run --workspace --locked --test-threads $((5 * $(nproc) / 2)))
-  is_release=$(printf 'test(~%s) | ' "${release_names[@]}"; echo 'none()')
-  is_timed='test(/(^|::)timed(_|::)/)'
-  is_system=$(printf 'binary(=%s) | ' "${system_targets[@]}"; printf 'test(~%s) | ' "${system_names[@]}"; echo 'none()')
-  case ${1:-} in
-    quick) exec "${run[@]}" "${quick[@]}" -E "not ($is_system | $is_timed | $is_release)" ;;
-    system) exec "${run[@]}" "${all[@]}" -E "($is_system) - ($is_timed | $is_release)" ;;
-    timed) exec "${run[@]}" "${all[@]}" -E "$is_timed - ($is_release)" ;;
-    release) exec "${run[@]}" "${all[@]}" -E "$is_release" ;;
+  run=("$cargo" nextest run --workspace --locked --test-threads $((3 * $(nproc) / 2)))
+  is_system=$(printf 'binary(=%s) | ' "${system_targets[@]}"; echo 'test(~::slow)')
+  case "$*" in
+    quick) exec "${run[@]}" "${quick[@]}" -E "not ($is_system | test(~nightly_))" ;;
+    system) exec "${run[@]}" "${all[@]}" -E "($is_system) - test(~nightly_)" ;;
+    nightly) exec "${run[@]}" "${all[@]}" -E "test(~nightly_)" ;;
   esac
 else
   run=("$cargo" test --workspace --locked --no-fail-fast)
-  timed_names=(timed_ timed::)
-  skip_release=("${release_names[@]/#/--skip=}")
-  skips=("${skip_release[@]}" "${timed_names[@]/#/--skip=}")
-  case ${1:-} in
-    quick) exec "${run[@]}" "${quick[@]}" -- "${skips[@]}" "${system_names[@]/#/--skip=}" ;;
+  case "$*" in
+    quick) exec "${run[@]}" "${quick[@]}" -- --skip=nightly_ --skip=::slow ;;
     system)
-      "${run[@]}" "${system[@]}" -- "${skips[@]}"
-      exec "${run[@]}" "${quick[@]}" -- "${skips[@]}" "${system_names[@]}"
+      "${run[@]}" "${system[@]}" -- --skip=nightly_
+      exec "${run[@]}" "${quick[@]}" -- --skip=nightly_ ::slow
       ;;
-    timed) exec "${run[@]}" "${all[@]}" -- --test-threads=1 "${skip_release[@]}" "${timed_names[@]}" ;;
-    release) exec "${run[@]}" "${all[@]}" -- --test-threads=1 "${release_names[@]}" ;;
+    nightly) exec "${run[@]}" "${all[@]}" -- nightly_ ;;
   esac
 fi
-echo "usage: scripts/test.sh quick|system|timed|release|build" >&2
+echo "usage: scripts/test.sh quick|system|nightly [build]" >&2
 exit 2

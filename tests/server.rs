@@ -14,4 +14,3 @@ mod bad_input;
 mod crash;
 mod harness;
 mod node;
-mod timed;

@@ -98,7 +98,7 @@ impl Group {
 /// At most a million ended leases are retained. The oldest are evicted first, and early evictions
 /// are counted. The bound holds after each entry, even one in which a thousand leases expire.
 #[test]
-fn at_most_a_million_ended_leases_are_retained() {
+fn nightly_at_most_a_million_ended_leases_are_retained() {
     let max_retained = caps::REMEMBERED_MAX as u64;
     let mut group = Group::new();
     for batch in 0..=max_retained / BATCH {

@@ -15,6 +15,7 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{OptionalSend, RaftLogReader, StorageError};
 use ratequeue_limiter::{Command, LEVEL_MAX};
 use ratequeue_storage::{GroupName, LogOptions, LogStore, StateOptions, StateStore};
+use ratequeue_test_clock::simulate;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
@@ -209,6 +210,7 @@ impl StoreBuilder<Types, AnyStart, Applier, (Checkpointer, TempDir)> for Builder
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openrafts_storage_suite_passes() {
+    simulate!();
     Suite::test_all(Builder).await.unwrap();
 }
 

@@ -255,7 +255,7 @@ fn random_history(level: u32, seed: u64, feedback: bool) -> (Group, Vec<Decision
 /// Pauses, provider observations and small bursts prevent the limits from filling up. Histories
 /// with feedback are therefore tested separately from the histories that must fill every limit.
 #[test]
-fn slow_feedback_and_recharges_hold_every_bound() {
+fn nightly_feedback_and_recharges_hold_every_bound() {
     [LEVEL_FEEDBACK, LEVEL_MAX].into_iter().for_each(assert_feedback_holds_every_bound);
 }
 

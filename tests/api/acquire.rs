@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::requests::{
@@ -11,6 +12,7 @@ use crate::harness::{ApiResponse, concurrency, rate};
 
 #[tokio::test]
 async fn a_grant_has_the_documented_fields_and_headers() {
+    simulate!();
     let limits = json!({
         "tpm": {"kind": "rate", "algorithm": "token_bucket", "quota": 90000, "window_ms": 60000},
         "slots": {"kind": "concurrency", "quota": 20}
@@ -110,6 +112,7 @@ async fn load_zero_is_charged_nothing() {
 
 #[tokio::test]
 async fn a_request_still_waiting_after_hold_ms_gets_202_with_its_position() {
+    simulate!();
     let node =
         node_with(json!({"slots": {"kind": "concurrency", "quota": 10, "cost": "load"}})).await;
     let client = &node.client;
@@ -256,6 +259,7 @@ async fn grants_by_priority_and_then_in_arrival_order() {
 
 #[tokio::test]
 async fn an_expired_wait_is_429() {
+    simulate!();
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     client.granted("r", json!({})).await;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use crate::harness::{Client, InProcessNode, concurrency, eventually, rate};
@@ -79,6 +80,7 @@ async fn a_wait_timeout_and_a_waiter_report_other_lanes_reserves_as_the_cause() 
 
 #[tokio::test]
 async fn a_deferred_lease_is_counted_and_reported_as_a_cause() {
+    simulate!();
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", rate(100, 1_000)).await;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -12,6 +13,7 @@ use crate::harness::{InProcessNode, concurrency, eventually, rate};
 /// Twenty waiters are granted over two seconds while their clients are not polling.
 #[tokio::test]
 async fn a_rate_limit_holds_when_grants_are_delivered_late() {
+    simulate!();
     let node = node_with(rate(10, 1000)).await;
     let client = &node.client;
     client.granted("r", json!({"load": 10})).await;
@@ -41,6 +43,7 @@ async fn a_rate_limit_holds_when_grants_are_delivered_late() {
 
 #[tokio::test]
 async fn a_late_grant_in_a_batch_waits_again_while_the_resource_is_paused() {
+    simulate!();
     let node = node_with(rate(2, 1000)).await;
     let client = &node.client;
     let batch = json!({"items": [{"resource": "r"}, {"resource": "r"}]});
@@ -59,6 +62,7 @@ async fn a_late_grant_in_a_batch_waits_again_while_the_resource_is_paused() {
 
 #[tokio::test]
 async fn revoking_a_key_ends_its_waiters_without_a_charge() {
+    simulate!();
     let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     let limits = json!({"slots": concurrency(1)["slots"], "tpm": rate(1000, 3_600_000)["tpm"]});

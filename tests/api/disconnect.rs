@@ -9,6 +9,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use crate::harness::{ApiResponse, Client, InProcessNode, concurrency, eventually, rate};
+use ratequeue_test_clock::{bound, simulate};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
@@ -78,6 +79,7 @@ async fn queue_depth(client: &Client) -> u64 {
 
 #[tokio::test]
 async fn a_disconnect_without_an_idempotency_key_cancels_the_wait_at_once() {
+    simulate!();
     let (node, held) = node().await;
     let client = &node.client;
     let (abandoned, id) = enqueue(client, None).await;
@@ -87,7 +89,7 @@ async fn a_disconnect_without_an_idempotency_key_cancels_the_wait_at_once() {
         (queue_depth(client).await == 0).then_some(())
     })
     .await;
-    assert!(start.elapsed() < MARGIN, "{:?}", start.elapsed());
+    assert!(start.elapsed() < bound(MARGIN), "{:?}", start.elapsed());
     assert_eq!(client.lease(&id).await.is(200).str("state"), "cancelled");
     let next = spawn_acquire(client, None, json!({"wait_ms": 60_000}));
     eventually("the request is queued", || async {
@@ -98,7 +100,7 @@ async fn a_disconnect_without_an_idempotency_key_cancels_the_wait_at_once() {
     let released_at = Instant::now();
     next.await.unwrap().is(200);
     assert!(
-        released_at.elapsed() < MARGIN,
+        released_at.elapsed() < bound(MARGIN),
         "the next waiter was delayed by {:?}",
         released_at.elapsed()
     );
@@ -106,6 +108,7 @@ async fn a_disconnect_without_an_idempotency_key_cancels_the_wait_at_once() {
 
 #[tokio::test]
 async fn a_disconnected_waiter_with_a_key_delays_the_next_by_at_most_claim_ms() {
+    simulate!();
     let (node, held) = node().await;
     let client = &node.client;
     // A raw socket closes as soon as it is dropped, whereas the HTTP client may close it later.
@@ -129,7 +132,7 @@ async fn a_disconnected_waiter_with_a_key_delays_the_next_by_at_most_claim_ms() 
     next.await.unwrap().is(200);
     let delay = released_at.elapsed();
     assert!(
-        delay >= CLAIM / 2 && delay < CLAIM + MARGIN,
+        delay >= CLAIM / 2 && delay < bound(CLAIM + MARGIN),
         "the next waiter was delayed by {delay:?}"
     );
     assert_eq!(client.lease(id).await.is(200).str("state"), "lapsed");
@@ -140,6 +143,7 @@ async fn a_disconnected_waiter_with_a_key_delays_the_next_by_at_most_claim_ms() 
 
 #[tokio::test]
 async fn a_client_that_reconnects_in_time_gets_its_grant() {
+    simulate!();
     let (node, held) = node().await;
     let client = &node.client;
     let (abandoned, id) = enqueue(client, Some("back")).await;
@@ -157,6 +161,7 @@ async fn a_client_that_reconnects_in_time_gets_its_grant() {
 
 #[tokio::test]
 async fn reading_a_lease_claims_its_grant() {
+    simulate!();
     let (node, held) = node().await;
     let client = &node.client;
     let (abandoned, id) = enqueue(client, Some("looks")).await;
@@ -175,6 +180,7 @@ async fn reading_a_lease_claims_its_grant() {
 /// Two requests have the same idempotency key, and one disconnects. The other still gets the grant.
 #[tokio::test]
 async fn a_disconnect_does_not_affect_another_request_with_the_same_key() {
+    simulate!();
     let (node, held) = node().await;
     let client = &node.client;
     let (first, id) = enqueue(client, Some("twice")).await;
@@ -191,6 +197,7 @@ async fn a_disconnect_does_not_affect_another_request_with_the_same_key() {
 /// Two jobs use the same key, and the second one dies. The first job must keep its lease.
 #[tokio::test]
 async fn a_duplicate_request_that_disconnects_does_not_release_the_lease() {
+    simulate!();
     let (node, held) = node().await;
     let client = &node.client;
     release(client, &held).await.is(200);
@@ -207,6 +214,7 @@ async fn a_duplicate_request_that_disconnects_does_not_release_the_lease() {
 /// The requests disconnect at many different moments, including while they are being decided.
 #[tokio::test]
 async fn disconnected_requests_without_a_key_leave_no_lease() {
+    simulate!();
     let (node, held) = node().await;
     let client = &node.client;
     for delay_us in (0..40).map(|n| n * 500) {
@@ -227,6 +235,7 @@ async fn disconnected_requests_without_a_key_leave_no_lease() {
 /// A lapsed lease is refunded, because its work never ran.
 #[tokio::test]
 async fn a_lapsed_lease_costs_no_tokens() {
+    simulate!();
     let node = InProcessNode::start().await;
     let client = &node.client;
     let mut limits = concurrency(1);

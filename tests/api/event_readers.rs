@@ -6,6 +6,7 @@ use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use ratequeue_test_clock::simulate;
 use reqwest::Response;
 use serde_json::json;
 use socket2::{Domain, Socket, Type};
@@ -62,7 +63,7 @@ async fn read_grants(mut stream: Response, grants: usize) {
 }
 
 #[tokio::test]
-async fn a_stalled_event_reader_is_disconnected_and_blocks_no_client() {
+async fn slow_a_stalled_event_reader_is_disconnected_and_blocks_no_client() {
     let node = Node::start().await;
     node.client.create("r", concurrency(1_000)).await;
     let address: SocketAddr = node.client.address().parse().unwrap();
@@ -116,6 +117,7 @@ async fn a_stalled_event_reader_is_disconnected_and_blocks_no_client() {
 /// after every 512 events that it skipped, it would need 16 s to catch up.
 #[tokio::test]
 async fn slow_a_filtered_stream_does_not_pause_behind_other_events() {
+    simulate!();
     let node = Node::start().await;
     let client = &node.client;
     client.create("quiet", concurrency(1)).await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ratequeue_api::client::{Client, EventMessage, EventReader, EventsRequest};
 use ratequeue_api::event::{Event, EventKind};
+use ratequeue_test_clock::simulate;
 use reqwest::{Response, StatusCode};
 use serde_json::json;
 
@@ -149,6 +150,7 @@ async fn an_interrupted_stream_resumes_at_its_last_event() {
 
 #[tokio::test]
 async fn a_stream_without_matching_events_reports_its_progress() {
+    simulate!();
     let node = node_with(concurrency(1)).await;
     let kinds = vec![EventKind::Deleted];
     let request = EventsRequest { kinds, ..EventsRequest::default() };

@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use ratequeue_test_clock::{bound, simulate};
 use serde_json::{Value, json};
 
 use crate::harness::{Client, InProcessNode, concurrency, eventually, rate};
@@ -196,6 +197,7 @@ async fn a_limit_too_small_for_fast_grants_gets_a_warning() {
 
 #[tokio::test]
 async fn slow_a_busy_resource_evicts_an_idle_one_to_get_fast_grants() {
+    simulate!();
     let node = fast_node(concurrency(1_000)).await;
     let client = &node.client;
     let template = json!({"match": "user:*", "limits": concurrency(100), "grants": "fast"});
@@ -209,7 +211,7 @@ async fn slow_a_busy_resource_evicts_an_idle_one_to_get_fast_grants() {
     // of them, it gets no fast grant for 30 s.
     let start = Instant::now();
     client.granted_fast("r", json!({})).await;
-    assert!(start.elapsed() < Duration::from_secs(15));
+    assert!(start.elapsed() < bound(Duration::from_secs(15)));
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ratequeue_api::client::{Client, EventMessage, EventsRequest};
 use ratequeue_api::event::EventKind;
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::metrics::{sample, samples};
@@ -92,7 +93,8 @@ async fn metrics_count_fast_grants_by_resource_or_template() {
 
 /// Grants are settled and counted in batches, which a read must not have to wait for.
 #[tokio::test]
-async fn timed_a_read_includes_every_earlier_grant() {
+async fn a_read_includes_every_earlier_grant() {
+    simulate!();
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.create_fast("fast", large_limits()).await;
@@ -121,7 +123,8 @@ async fn timed_a_read_includes_every_earlier_grant() {
 }
 
 #[tokio::test]
-async fn timed_fast_grants_at_a_low_rate_share_log_entries() {
+async fn fast_grants_at_a_low_rate_share_log_entries() {
+    simulate!();
     let node = InProcessNode::start().await;
     let client = &node.client;
     let limits = json!({"rate": {"kind": "rate", "quota": 100_000_000, "window_ms": 1_000}});

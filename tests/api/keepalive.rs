@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::harness::{Client, InProcessNode, concurrency, eventually, sleep_until};
+use ratequeue_test_clock::{bound, simulate};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
@@ -47,6 +48,7 @@ async fn node() -> InProcessNode {
 
 #[tokio::test]
 async fn a_disconnected_waiter_is_cancelled_unless_it_reconnects() {
+    simulate!();
     let node = node().await;
     let client = &node.client;
     // All four clients disconnect. `gone` never returns, `back` polls by its idempotency key,
@@ -90,7 +92,7 @@ async fn a_disconnected_waiter_is_cancelled_unless_it_reconnects() {
         disconnected_at.elapsed()
     };
     let (cancelled_after, (), ()) = tokio::join!(cancelled_after, polling, reconnecting);
-    assert!(cancelled_after < CANCELLED_WITHIN, "{cancelled_after:?}");
+    assert!(cancelled_after < bound(CANCELLED_WITHIN), "{cancelled_after:?}");
 
     assert_eq!(client.lease(&gone_id).await.is(200).str("state"), "cancelled");
     let retried =
@@ -105,6 +107,7 @@ async fn a_disconnected_waiter_is_cancelled_unless_it_reconnects() {
 
 #[tokio::test]
 async fn a_connected_waiter_keeps_its_position() {
+    simulate!();
     let node = node().await;
     let client = &node.client;
     let (first, _) = enqueue(client, "first").await;

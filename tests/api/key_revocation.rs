@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use ratequeue_test_clock::simulate;
 use reqwest::Method;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -24,6 +25,7 @@ async fn revoke(admin: &Client, id: &str) {
 
 #[tokio::test]
 async fn a_key_revoked_while_the_body_is_sent_is_rejected() {
+    simulate!();
     let node = InProcessNode::with_keys().await;
     let (id, key) = create_key(&node.client, "cluster").await;
     let body = r#"{"name": "thief", "scopes": [{"action": "cluster"}]}"#;
@@ -85,6 +87,7 @@ async fn a_waiter_gets_no_grant_after_its_key_is_revoked() {
 /// The grant of a disconnected client must lapse, even if a read-only key polls its lease.
 #[tokio::test]
 async fn a_read_only_key_does_not_claim_a_grant() {
+    simulate!();
     let node = InProcessNode::with_keys().await;
     let admin = &node.client;
     let resource = json!({"limits": concurrency(1), "queue": {"claim_ms": 1_000}});

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::requests::{
@@ -100,6 +101,7 @@ async fn a_lease_reported_as_held_has_time_left() {
 
 #[tokio::test]
 async fn get_with_wait_ms_returns_on_the_grant_or_the_timeout() {
+    simulate!();
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
@@ -235,6 +237,7 @@ async fn release_of_a_timed_out_waiter_is_410() {
 
 #[tokio::test]
 async fn extend_sets_a_new_deadline() {
+    simulate!();
     let node = node_with(concurrency(3)).await;
     let client = &node.client;
     let bounds = json!({"lease": {"default_ttl_ms": 20000, "max_ttl_ms": 40000}});
@@ -312,6 +315,7 @@ async fn a_release_with_if_waiting_ends_only_a_waiter() {
 
 #[tokio::test]
 async fn lists_held_and_waiting_leases_in_order() {
+    simulate!();
     let node = node_with(concurrency(2)).await;
     let client = &node.client;
     let mut held = Vec::new();
@@ -362,6 +366,7 @@ async fn lists_held_and_waiting_leases_in_order() {
 
 #[tokio::test]
 async fn a_waiter_is_granted_once_expiry_and_refill_free_capacity() {
+    simulate!();
     let node = node_with(json!({
         "slots": {"kind": "concurrency", "quota": 1},
         "rpm": {"kind": "rate", "algorithm": "token_bucket", "quota": 1, "window_ms": 700, "cost": "one"}
@@ -378,6 +383,7 @@ async fn a_waiter_is_granted_once_expiry_and_refill_free_capacity() {
 
 #[tokio::test]
 async fn leases_expire_in_few_log_entries_when_there_are_no_waiters() {
+    simulate!();
     const LEASES: u64 = 50;
     let node = node_with(concurrency(LEASES)).await;
     let client = &node.client;

@@ -2,6 +2,7 @@
 
 use crate::harness::{InProcessNode, concurrency, eventually, rate};
 use futures::future::join_all;
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 /// Returns the labels and the value of each sample of a metric.
@@ -213,6 +214,7 @@ async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
 
 #[tokio::test]
 async fn metrics_list_the_busiest_and_the_fullest_instances_of_each_template() {
+    simulate!();
     let node = InProcessNode::pinning(&["user:pinned"]).await;
     let client = &node.client;
     for name in ["user", "vendor"] {
@@ -307,6 +309,7 @@ async fn metrics_list_low_budgets_beside_exhausted_ones_and_other_templates() {
 
 #[tokio::test]
 async fn each_priority_has_its_own_waits() {
+    simulate!();
     let node = InProcessNode::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;

@@ -1,5 +1,6 @@
 //! Time series, the limits that block the head of a queue, and the dashboard that shows both.
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::requests::node_with;
@@ -39,6 +40,7 @@ async fn stats_show_when_the_head_of_the_queue_fits_a_full_rate_limit() {
 
 #[tokio::test]
 async fn ranges_are_bounded_and_after_ms_returns_only_new_buckets() {
+    simulate!();
     let node = node_with(concurrency(1)).await;
     for (query, expected) in [
         ("range=7h", "1m to 6h"),

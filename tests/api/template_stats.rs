@@ -5,6 +5,7 @@ use std::fmt::Display;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_api::path::segment;
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use crate::harness::{Client, InProcessNode, concurrency, rate};
@@ -118,6 +119,7 @@ async fn a_cap_that_runs_out_goes_before_a_full_slot_and_pauses_need_no_usage() 
 
 #[tokio::test]
 async fn a_scan_is_reused_until_the_template_changes() {
+    simulate!();
     let node = InProcessNode::start().await;
     let client = &node.client;
     define_tenants(client, concurrency(1)).await;

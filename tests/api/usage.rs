@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ratequeue_api::client::{self, EventMessage, EventsRequest};
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::metrics::{sample, samples};
@@ -133,6 +134,7 @@ async fn the_ceilings_and_reserves_of_any_lane_can_be_read() {
 
 #[tokio::test]
 async fn slow_an_idle_lane_stays_in_the_stats_while_its_ceiling_is_used() {
+    simulate!();
     let node = node_with_tenants().await;
     spend(&node.client, "acme", 700, json!({})).await;
     // The stats count the grants of the last 10 s, so the lane is idle after this.

@@ -71,7 +71,7 @@ fn fill(path: &Path, left: u64) -> PathBuf {
 }
 
 #[tokio::test]
-async fn a_full_disk_rejects_new_work_and_recovers() {
+async fn slow_a_full_disk_rejects_new_work_and_recovers() {
     let Some(disk) = SmallDisk::mount() else { return };
     let node = Start::dev().data(&disk.path.join("data")).run().await;
     let client = &node.client;
@@ -118,7 +118,7 @@ async fn a_full_disk_rejects_new_work_and_recovers() {
 }
 
 #[tokio::test]
-async fn a_disk_that_is_full_to_the_last_byte_loses_nothing() {
+async fn slow_a_disk_that_is_full_to_the_last_byte_loses_nothing() {
     let Some(disk) = SmallDisk::mount() else { return };
     let mut node = Start::dev().data(&disk.path.join("data")).run().await;
     let client = node.client.clone();
@@ -173,7 +173,7 @@ async fn a_disk_that_is_full_to_the_last_byte_loses_nothing() {
 }
 
 #[tokio::test]
-async fn waiters_are_granted_below_the_disk_reserve_and_reads_fail_on_a_full_disk() {
+async fn slow_waiters_are_granted_below_the_disk_reserve_and_reads_fail_on_a_full_disk() {
     let Some(disk) = SmallDisk::mount() else { return };
     let node = Start::dev().data(&disk.path.join("data")).run().await;
     let client = &node.client;
@@ -246,7 +246,7 @@ async fn assert_leases_end(client: &Client, held: &mut Vec<String>, expiring: &m
 }
 
 #[tokio::test]
-async fn traffic_fills_the_disk_and_the_node_restarts_while_it_is_full() {
+async fn slow_traffic_fills_the_disk_and_the_node_restarts_while_it_is_full() {
     let Some(disk) = SmallDisk::mount() else { return };
     let fillers = disk.path.join("fillers");
     fs::create_dir(&fillers).unwrap();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -194,6 +195,7 @@ async fn stalled_senders_do_not_block_other_clients() {
 
 #[tokio::test]
 async fn slow_an_incomplete_request_body_times_out() {
+    simulate!();
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
@@ -221,6 +223,7 @@ async fn read_response(stream: &mut TcpStream) -> String {
 
 #[tokio::test]
 async fn an_oversized_content_length_is_rejected_at_once() {
+    simulate!();
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
@@ -251,6 +254,7 @@ async fn an_oversized_content_length_is_rejected_at_once() {
 
 #[tokio::test]
 async fn an_oversized_chunked_body_is_rejected_before_its_end() {
+    simulate!();
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
@@ -270,6 +274,7 @@ async fn an_oversized_chunked_body_is_rejected_before_its_end() {
 /// connection before then.
 #[tokio::test]
 async fn a_client_that_keeps_sending_still_receives_the_413() {
+    simulate!();
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;

@@ -3,12 +3,13 @@
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::simulate;
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 
-use super::{assert_exit, assert_stderr, held_count, node_with_one_slot, run_cli, signal, text};
-use crate::harness::{Client, Node, eventually, program_at_terminal, run};
+use super::{assert_exit, assert_stderr, held_count, node_with_one_slot, run_cli, text};
+use crate::harness::{Client, Node, eventually, program_at_terminal, run, signal};
 
 #[tokio::test]
 async fn acquire_propagates_the_exit_code_and_releases_the_lease() {
@@ -109,6 +110,7 @@ async fn acquire_sends_the_load_and_priority_of_its_flags() {
 
 #[tokio::test]
 async fn acquire_exits_with_75_when_the_wait_times_out() {
+    simulate!();
     let node = node_with_one_slot().await;
     let client = &node.client;
     client.granted("r", json!({})).await;
@@ -156,6 +158,7 @@ async fn acquire_waits_in_the_queue() {
 
 #[tokio::test]
 async fn acquire_keeps_the_lease_while_the_command_runs_longer_than_the_ttl() {
+    simulate!();
     let node = node_with_one_slot().await;
     let client = &node.client;
     let running = {

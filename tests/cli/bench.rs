@@ -4,6 +4,7 @@ use std::process::Stdio;
 
 use axum::Router;
 use axum::http::header;
+use ratequeue_test_clock::simulate;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpListener;
@@ -26,7 +27,8 @@ fn parse_report(text: &str) -> Value {
 }
 
 #[tokio::test]
-async fn timed_measures_every_kind_of_request_and_deletes_its_resource() {
+async fn measures_every_kind_of_request_and_deletes_its_resource() {
+    simulate!();
     let node = Node::start().await;
     for call in ["acquire", "release", "wait"] {
         let args = [&SHORT_RUN[..], &["--json", "--call", call]].concat();
@@ -58,7 +60,8 @@ async fn sends_distinct_keys_to_an_existing_resource() {
 
 /// `bench null` starts a server that responds without doing any work.
 #[tokio::test]
-async fn timed_measures_the_null_server_as_a_baseline() {
+async fn measures_the_null_server_as_a_baseline() {
+    simulate!();
     let mut null_server =
         ratequeue_command().args(["bench", "null"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(null_server.stdout.take().unwrap()).lines();

@@ -3,6 +3,7 @@
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_api::{name, path};
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::{assert_exit, assert_stderr, cli, text};
@@ -266,6 +267,7 @@ async fn a_key_must_read_every_name_but_needs_no_template() {
 
 #[tokio::test]
 async fn slow_an_interrupted_copy_is_completed_by_the_next() {
+    simulate!();
     let node = InProcessNode::start().await;
     let client = &node.client;
     template(client, "old", cap(100)).await;

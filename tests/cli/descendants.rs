@@ -7,8 +7,8 @@ use std::process::Stdio;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::process::Child;
 
-use super::{held_count, node_with_one_slot, signal};
-use crate::harness::{Node, eventually, ratequeue_command};
+use super::{held_count, node_with_one_slot};
+use crate::harness::{Node, eventually, ratequeue_command, signal};
 
 /// Writes its process id to the file `$1`, and runs until the file `end` exists or the test's
 /// directory is gone. With a second argument, it survives SIGTERM, and creates that file.

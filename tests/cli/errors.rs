@@ -4,6 +4,7 @@
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::{bound, simulate};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -12,12 +13,13 @@ use super::resources::FILE;
 use super::{assert_exit, assert_stderr, node_with_one_slot, run_cli, text};
 use crate::harness::{InProcessNode, Node, concurrency, ratequeue_command, run};
 
-/// The deadline for reporting a dead node, which normally takes about a second. It leaves a margin
-/// for a busy machine, but is well below the retry timeout of 10 s.
+/// The deadline for reporting a dead node, which normally takes about a second. It is well
+/// below the retry timeout of 10 s.
 const REPORT_DEADLINE: Duration = Duration::from_secs(5);
 
 #[tokio::test]
 async fn an_unreachable_server_is_reported_promptly() {
+    simulate!();
     let mut node = node_with_one_slot().await;
     let url = node.url();
     node.kill().await;
@@ -48,7 +50,7 @@ async fn an_unreachable_server_is_reported_promptly() {
     }
 
     assert!(
-        start.elapsed() < REPORT_DEADLINE,
+        start.elapsed() < bound(REPORT_DEADLINE),
         "reporting the dead node took {:?}",
         start.elapsed()
     );
@@ -80,6 +82,7 @@ async fn reports_a_server_that_is_not_ratequeue() {
 
 #[tokio::test]
 async fn slow_a_failed_connection_reports_its_cause() {
+    simulate!();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let not_http = format!("http://{}", listener.local_addr().unwrap());
     let server = tokio::spawn(async move {
@@ -108,6 +111,7 @@ async fn slow_a_failed_connection_reports_its_cause() {
 /// is a healthy node.
 #[tokio::test]
 async fn failover_from_a_dead_node_takes_about_a_second() {
+    simulate!();
     let node = node_with_one_slot().await;
     let hung = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let hung = format!("http://{}", hung.local_addr().unwrap());
@@ -118,7 +122,7 @@ async fn failover_from_a_dead_node_takes_about_a_second() {
             let start = Instant::now();
             assert_exit(&run(args, &[("RATEQUEUE_URL", &urls)]).await, 0);
             assert!(
-                start.elapsed() < Duration::from_millis(3_500),
+                start.elapsed() < bound(Duration::from_millis(3_500)),
                 "{first}, {args:?}: {:?}",
                 start.elapsed()
             );

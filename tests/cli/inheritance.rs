@@ -3,6 +3,7 @@
 use std::process::Output;
 
 use futures::future::join_all;
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::sharing::{assert_contains, assert_fails, cli as ok};
@@ -186,6 +187,7 @@ async fn a_missing_instance_is_changed_only_on_request() {
 
 #[tokio::test]
 async fn a_tenant_that_a_region_has_just_charged_exists() {
+    simulate!();
     let node = Node::start().await;
     let client = &node.client;
     ok(

@@ -91,7 +91,7 @@ async fn run_and_interrupt(
 }
 
 #[tokio::test]
-async fn signals_at_200_random_times_leak_no_lease_or_process() {
+async fn slow_signals_at_200_random_times_leak_no_lease_or_process() {
     let seed =
         std::env::var("RATEQUEUE_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(SEED);
     println!("again: RATEQUEUE_SEED={seed}");

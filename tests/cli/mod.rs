@@ -32,10 +32,8 @@ mod waiters;
 use std::process::{Output, Stdio};
 
 use crate::harness::{Client, Node, concurrency, ratequeue_command, run};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
-use tokio::process::Child;
 
 pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
@@ -87,11 +85,6 @@ pub fn assert_stderr(output: &Output, code: i32, expected: &[&str]) -> String {
         assert!(stderr.contains(part), "stderr must contain {part:?}: {stderr}");
     }
     stderr
-}
-
-pub fn signal(child: &Child, signal: Signal) {
-    let pid = Pid::from_raw(i32::try_from(child.id().unwrap()).unwrap()).unwrap();
-    kill_process(pid, signal).unwrap();
 }
 
 /// Starts a node with a resource `r` that has a concurrency limit of 1.

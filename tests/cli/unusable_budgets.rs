@@ -1,5 +1,6 @@
 //! `apply --dry-run` and `doctor` report a budget if and only if an acquire cannot use it.
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::{assert_exit, assert_stderr, cli, run_with_stdin};
@@ -119,6 +120,7 @@ async fn a_dry_run_reports_only_what_its_files_affect() {
 
 #[tokio::test]
 async fn slow_a_check_that_cannot_finish_is_reported() {
+    simulate!();
     let node = Node::start().await;
     let owner = json!({"resources": {"model": {"rate": "9/1h", "budgets": ["cap"]}}});
     let budget = json!({"resources": {"cap": {"concurrency": 1}}});

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use ratequeue_api::client::{Client, Report};
+use ratequeue_test_clock::{bound, simulate};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -14,7 +15,8 @@ const WAITERS: u64 = 2_000;
 const MEASURED: Duration = Duration::from_secs(17);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn timed_a_backlog_keeps_its_order_with_few_requests_and_drains_promptly() {
+async fn a_backlog_keeps_its_order_with_few_requests_and_drains_promptly() {
+    simulate!();
     let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;
     let holder = node.client.granted("r", json!({"ttl_ms": 600_000})).await.id();
@@ -47,5 +49,5 @@ async fn timed_a_backlog_keeps_its_order_with_few_requests_and_drains_promptly()
     assert!(grants.iter().all(|(_, lease)| lease.waited_ms >= Some(kept)), "a position was lost");
     assert!(grants.is_sorted_by_key(|(_, lease)| &lease.id));
     let longest = grants.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap();
-    assert!(longest < Duration::from_secs(2), "a grant went unnoticed for {longest:?}");
+    assert!(longest < bound(Duration::from_secs(2)), "a grant went unnoticed for {longest:?}");
 }

@@ -9,6 +9,7 @@ use futures::{FutureExt, poll};
 use parking_lot::Mutex;
 use ratequeue_api::client::{Client, Report};
 use ratequeue_api::{AcquireRequest, ErrorCode};
+use ratequeue_test_clock::simulate;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -69,6 +70,7 @@ async fn a_batch_is_sent_even_if_its_first_request_is_dropped() {
 /// the batch is decided would find no lease.
 #[tokio::test]
 async fn a_dropped_request_is_not_retried_while_its_batch_is_in_flight() {
+    simulate!();
     // The fake node logs `asked` when a request arrives, and `answered` when it responds 100 ms
     // later.
     let node = TcpListener::bind("127.0.0.1:0").await.unwrap();

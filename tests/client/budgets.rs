@@ -7,6 +7,7 @@ use ratequeue_api::client::{Client, LeaseRequest, Outcome, Report};
 use ratequeue_api::daily::UsageFilter;
 use ratequeue_api::resource::QueuePatch;
 use ratequeue_api::{ErrorCode, Load, ResourcePatch};
+use ratequeue_test_clock::{bound, simulate};
 use serde_json::json;
 
 use crate::harness::{InProcessNode, concurrency, rate};
@@ -106,6 +107,7 @@ fn earmarking(client: &Client) -> LeaseRequest<'_> {
 
 #[tokio::test]
 async fn an_acquire_outwaits_the_earmarks_of_other_leases() {
+    simulate!();
     let (_node, client) = start(10).await;
     let first = earmarking(&client).hold().await.unwrap();
     let release = async {
@@ -118,6 +120,7 @@ async fn an_acquire_outwaits_the_earmarks_of_other_leases() {
 
 #[tokio::test]
 async fn earmarks_end_an_acquire_at_its_timeout_or_at_once() {
+    simulate!();
     let (_node, client) = start(10).await;
     let _first = earmarking(&client).hold().await.unwrap();
     let (short, began) = (Duration::from_millis(300), Instant::now());
@@ -129,7 +132,7 @@ async fn earmarks_end_an_acquire_at_its_timeout_or_at_once() {
         let error = request.hold().await.unwrap_err();
         assert_eq!((error.code(), error.budget()), (Some(code), Some("tenant:acme")));
     }
-    assert!((short..WAIT / 4).contains(&began.elapsed()));
+    assert!((short..bound(WAIT / 4)).contains(&began.elapsed()));
     // An earmark stops no request that has none.
     request(&client, "acme").hold().await.unwrap();
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use ratequeue_api::client::{Acquisition, Client, Report};
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -82,6 +83,7 @@ async fn unanswered(client: &Client, resource: &str, calls: usize) -> Vec<Acquis
 
 #[tokio::test]
 async fn cleanups_go_one_batch_at_a_time_and_a_stalled_resource_blocks_no_other() {
+    simulate!();
     let (node, client) = start();
     let failed = tokio::join!(unanswered(&client, "stalled", 600), unanswered(&client, "r", 600));
     // The batches of the acquires must have ended, because a cleanup waits for its own.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ratequeue_api::ErrorCode;
 use ratequeue_api::client::{Client, Report};
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use crate::harness::{InProcessNode, Start, TestDir, concurrency, eventually, run};
@@ -33,6 +34,7 @@ async fn rereads_the_key_file_after_a_rotation_and_keeps_its_lease() {
 
 #[tokio::test]
 async fn a_waiter_keeps_its_position_when_its_secret_expires() {
+    simulate!();
     let (node, dir) = (InProcessNode::with_keys().await, TestDir::new());
     node.client.create("r", concurrency(1)).await;
     let holder = node.client.granted("r", json!({})).await.id();

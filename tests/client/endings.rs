@@ -7,6 +7,7 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use ratequeue_api::client::{Client, ClientError, Held, Report};
 use ratequeue_api::feedback::RequestOutcome;
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::fake::{problem, serve};
@@ -75,6 +76,7 @@ fn used(units: u64) -> Report {
 
 #[tokio::test]
 async fn every_release_is_retried_after_an_outage() {
+    simulate!();
     for resource in ["plain", "priced"] {
         let setup = Setup::start(Some(problem(503, "no-leader")));
         let result = setup.hold(resource).await.release_with(&used(2)).await;
@@ -86,6 +88,7 @@ async fn every_release_is_retried_after_an_outage() {
 
 #[tokio::test]
 async fn a_background_release_warns_when_it_fails_and_when_it_is_lost() {
+    simulate!();
     let setup = Setup::start(Some(problem(503, "no-leader")));
     setup.hold("plain").await.release_in_background(used(1));
     eventually("the release fails", || async { setup.state.lock().warnings.pop() }).await;
@@ -96,6 +99,7 @@ async fn a_background_release_warns_when_it_fails_and_when_it_is_lost() {
 
 #[tokio::test]
 async fn a_retried_release_has_no_outdated_feedback() {
+    simulate!();
     let setup = Setup::start(Some(problem(503, "no-leader")));
     let mut report = used(2).outcome(RequestOutcome::Throttled);
     report.retry_after_ms = Some(400);
@@ -118,6 +122,7 @@ async fn a_cancelled_release_keeps_its_report() {
 
 #[tokio::test]
 async fn a_lost_report_is_logged_with_its_lane_and_amounts() {
+    simulate!();
     // The server still applies the report of an expired lease, so that report is not lost.
     for (status, code, lost_reports) in
         [(410, "lease-expired", 0), (404, "lease-not-found", 1), (503, "no-leader", 1)]

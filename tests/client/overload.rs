@@ -8,6 +8,7 @@ use futures::future::try_join_all;
 use parking_lot::Mutex;
 use ratequeue_api::ErrorCode;
 use ratequeue_api::client::{Client, ClientError, Report};
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
@@ -218,11 +219,13 @@ async fn play(case: Value) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follows_the_shared_outage_rule() {
+    simulate!();
     try_join_all(cases().into_iter().map(|case| tokio::spawn(play(case)))).await.unwrap();
 }
 
 #[tokio::test]
 async fn time_in_which_the_client_is_blocked_is_no_outage() {
+    simulate!();
     let (_fake, urls) = Fake::start(&json!({"nodes": ["down"]}));
     let (window, blocked) = (Duration::from_secs(1), Duration::from_millis(1_500));
     let client = Client::new(&urls, None, window).unwrap();

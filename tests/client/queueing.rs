@@ -6,18 +6,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::harness::{
-    Client, Cut, Node, Proxy, concurrency, eventually, ratequeue_command, sleep_until,
+    Client, Cut, Node, Proxy, concurrency, eventually, ratequeue_command, signal, sleep_until,
 };
 use parking_lot::Mutex;
 use ratequeue_api::client::Report;
 use ratequeue_api::{AcquireRequest, LeaseState, client};
-use rustix::process::{Pid, Signal, kill_process};
+use ratequeue_test_clock::{bound, simulate};
+use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::process::Child;
 
-/// The time that cancelling a wait may take, with a margin for a busy machine.
+/// The time that cancelling a wait may take.
 const CANCEL_DEADLINE: Duration = Duration::from_millis(1500);
 
 fn text(bytes: &[u8]) -> String {
@@ -41,11 +42,6 @@ fn spawn_acquire(url: &str, args: &[&str]) -> Child {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     command.spawn().unwrap()
-}
-
-fn signal(child: &Child, signal: Signal) {
-    let pid = Pid::from_raw(i32::try_from(child.id().unwrap()).unwrap()).unwrap();
-    kill_process(pid, signal).unwrap();
 }
 
 /// Waits up to 30 s for the process to exit. Returns its exit code, and its stdout and stderr.
@@ -87,6 +83,7 @@ fn waiting_request(wait_ms: u64, hold_ms: u64) -> AcquireRequest {
 
 #[tokio::test]
 async fn a_waiter_survives_a_proxy_with_a_three_second_idle_timeout() {
+    simulate!();
     let (node, holder) = node_with_held_slot().await;
     let proxy = Proxy::start(&node.url()).await;
     proxy.cut_idle(Duration::from_secs(3), Cut::Close);
@@ -105,6 +102,7 @@ async fn a_waiter_survives_a_proxy_with_a_three_second_idle_timeout() {
 
 #[tokio::test]
 async fn an_interrupted_long_poll_is_retried_beyond_the_retry_timeout() {
+    simulate!();
     let tasks = [Cut::Close, Cut::Reset, Cut::GatewayTimeout]
         .map(|cut| tokio::spawn(assert_long_poll_is_retried(cut)));
     for task in tasks {
@@ -139,6 +137,7 @@ async fn assert_long_poll_is_retried(cut: Cut) {
 
 #[tokio::test]
 async fn a_waiter_survives_an_outage_longer_than_the_retry_timeout() {
+    simulate!();
     let (mut node, holder) = node_with_held_slot().await;
     let proxy = Proxy::start(&node.url()).await;
 
@@ -159,6 +158,7 @@ async fn a_waiter_survives_an_outage_longer_than_the_retry_timeout() {
 
 #[tokio::test]
 async fn a_request_that_is_not_queued_fails_after_the_retry_timeout() {
+    simulate!();
     let (mut node, _) = node_with_held_slot().await;
     let proxy = Proxy::start(&node.url()).await;
     node.kill().await;
@@ -175,12 +175,13 @@ async fn a_request_that_is_not_queued_fails_after_the_retry_timeout() {
             .await
             .unwrap_err();
         assert!(start.elapsed() >= Duration::from_millis(200), "{url}: the client must retry");
-        assert!(start.elapsed() < Duration::from_secs(7), "{url}: {:?}", start.elapsed());
+        assert!(start.elapsed() < bound(Duration::from_secs(7)), "{url}: {:?}", start.elapsed());
     }
 }
 
 #[tokio::test]
 async fn a_signal_while_waiting_cancels_the_wait() {
+    simulate!();
     for (signal_to_send, expected) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         let (node, _) = node_with_held_slot().await;
         let proxy = Proxy::start(&node.url()).await;
@@ -195,13 +196,14 @@ async fn a_signal_while_waiting_cancels_the_wait() {
         let (code, output) = wait_for_exit(child).await;
 
         assert_eq!(code, Some(expected), "{output}");
-        assert!(start.elapsed() < CANCEL_DEADLINE, "{:?}", start.elapsed());
+        assert!(start.elapsed() < bound(CANCEL_DEADLINE), "{:?}", start.elapsed());
         assert!(has_no_waiters_and_holds(&node.client, 1).await, "{signal_to_send:?}");
     }
 }
 
 #[tokio::test]
 async fn a_signal_before_the_first_response_releases_the_lease() {
+    simulate!();
     for (signal_to_send, expected) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         // With the slot held, the request is queued. With the slot free, it is granted.
         for held in [1, 0] {
@@ -224,7 +226,7 @@ async fn a_signal_before_the_first_response_releases_the_lease() {
             let (code, output) = wait_for_exit(child).await;
 
             assert_eq!(code, Some(expected), "{output}");
-            assert!(start.elapsed() < CANCEL_DEADLINE, "{:?}", start.elapsed());
+            assert!(start.elapsed() < bound(CANCEL_DEADLINE), "{:?}", start.elapsed());
             assert!(
                 has_no_waiters_and_holds(&node.client, held).await,
                 "{signal_to_send:?}: {output}"
@@ -269,6 +271,7 @@ async fn a_signal_that_races_with_the_grant_leaks_no_lease() {
 
 #[tokio::test]
 async fn dropping_an_acquire_cancels_the_wait() {
+    simulate!();
     let (node, _) = node_with_held_slot().await;
     let (client, key) = (short_timeout_client(&node.url()), client::Client::new_key());
     let waiting = tokio::spawn(async move {
@@ -282,7 +285,7 @@ async fn dropping_an_acquire_cancels_the_wait() {
         has_no_waiters_and_holds(&node.client, 1).await.then_some(())
     })
     .await;
-    assert!(start.elapsed() < CANCEL_DEADLINE, "{:?}", start.elapsed());
+    assert!(start.elapsed() < bound(CANCEL_DEADLINE), "{:?}", start.elapsed());
 }
 
 /// Starts a server that reports every acquire as waiting, forever. Returns its URL and the log of
@@ -319,6 +322,7 @@ async fn start_endless_queue() -> (String, Arc<Mutex<Vec<String>>>) {
 
 #[tokio::test]
 async fn the_command_never_runs_without_the_lease() {
+    simulate!();
     let (url, paths) = start_endless_queue().await;
     let child = spawn_acquire(&url, &["r", "--wait", "100ms", "--", "echo", "ran"]);
     let (code, output) = wait_for_exit(child).await;
@@ -337,6 +341,7 @@ async fn the_command_never_runs_without_the_lease() {
 
 #[tokio::test]
 async fn a_client_without_long_polls_pauses_between_polls() {
+    simulate!();
     let (node, _) = node_with_held_slot().await;
     let before = node.client.applied_index().await;
     let key = client::Client::new_key();
@@ -356,6 +361,7 @@ async fn a_client_without_long_polls_pauses_between_polls() {
 /// when the response arrived.
 #[tokio::test]
 async fn the_ttl_counts_from_when_the_request_was_sent() {
+    simulate!();
     let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;
     let proxy = Proxy::start(&node.url()).await;
@@ -382,6 +388,7 @@ async fn the_ttl_counts_from_when_the_request_was_sent() {
 
 #[tokio::test]
 async fn a_lease_granted_late_in_a_long_poll_is_not_considered_lost() {
+    simulate!();
     let (node, holder) = node_with_held_slot().await;
     let (client, key) = (short_timeout_client(&node.url()), client::Client::new_key());
     let mut request = waiting_request(60_000, 30_000);
@@ -442,6 +449,7 @@ async fn a_command_is_terminated_when_its_lease_is_lost() {
 
 #[tokio::test]
 async fn on_lost_run_lets_the_command_outlive_its_lease() {
+    simulate!();
     let script = "touch READY; sleep 2; echo done; exit 7";
     let (code, output, _) = run_and_lose_lease(&["--on-lost", "run"], script).await;
     assert_eq!(code, Some(7), "{output}");

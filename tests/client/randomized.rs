@@ -9,6 +9,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use ratequeue_api::client::{Client, ClientError, Report};
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::rules::{Fake, run_acquire, run_rows};
@@ -96,6 +97,7 @@ async fn check_acquire(seed: u64) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_acquire_reports_its_true_outcome_for_random_responses() {
+    simulate!();
     let outcomes = run_rows((0..ROWS).map(check_acquire)).await;
     assert_eq!(outcomes.iter().collect::<BTreeSet<_>>().len(), 4, "every outcome must occur");
 }
@@ -133,6 +135,7 @@ async fn check_release(seed: u64) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_reports_its_true_outcome_for_random_responses() {
+    simulate!();
     let is_unknown = run_rows((0..ROWS).map(check_release)).await;
     assert!(is_unknown.contains(&true) && is_unknown.contains(&false), "every outcome must occur");
 }

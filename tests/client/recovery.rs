@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use ratequeue_api::client::Client;
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -59,6 +60,7 @@ async fn dead_idle_connections_cost_one_attempt() {
 
 #[tokio::test]
 async fn a_silent_leader_is_avoided_until_it_is_ready() {
+    simulate!();
     let ((leader_socket, leader), (follower_socket, follower)) = (bind_port(), bind_port());
     let client =
         Client::new(&format!("{leader},{follower}"), None, Duration::from_secs(1)).unwrap();
@@ -92,6 +94,7 @@ async fn a_silent_leader_is_avoided_until_it_is_ready() {
 
 #[tokio::test]
 async fn slow_the_client_returns_to_an_earlier_url_once_its_node_recovers() {
+    simulate!();
     // The URLs are `down`, `near` and `far`, in order of preference. `near` fails only its first
     // request. Each node puts its own name in the `resource` of its responses.
     let has_restarted = AtomicBool::new(false);

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use ratequeue_api::AcquireRequest;
 use ratequeue_api::client::{Client, ClientError, Report};
+use ratequeue_test_clock::simulate;
 use serde_json::{Map, Value, json};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
@@ -300,6 +301,7 @@ pub async fn run_rows<T: Send + 'static>(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follows_the_shared_retry_rules() {
+    simulate!();
     let rows = conformance("rules.json");
     assert!(rows.len() >= 60);
     let start = Instant::now();

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use ratequeue_api::client::{Client, ClientError, Held, Report};
 use ratequeue_api::{AcquireRequest, ErrorCode, Load, Secret};
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
@@ -262,6 +263,7 @@ async fn run_scenario(scenario: &Value) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn passes_the_shared_scenarios() {
+    simulate!();
     let scenarios = conformance("scenarios.json");
     assert!(scenarios.len() >= 50);
     let runs = scenarios.into_iter().map(|scenario| {

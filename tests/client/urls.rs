@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::{bound, simulate};
+
 use crate::harness::{Node, run};
 
 fn text(bytes: &[u8]) -> String {
@@ -25,6 +27,7 @@ async fn ignores_the_proxy_environment_variables() {
 
 #[tokio::test]
 async fn rejects_an_invalid_url_at_once() {
+    simulate!();
     for (url, expected) in [
         ("ftp://127.0.0.1:7600", &["ftp://127.0.0.1:7600", "http://"][..]),
         ("http://127.0.0.1:7600/v1/keys", &["/v1", "path"]),
@@ -40,6 +43,6 @@ async fn rejects_an_invalid_url_at_once() {
             expected.iter().all(|part| stderr.contains(part)) && !stderr.contains("secret"),
             "{url}: {stderr}"
         );
-        assert!(start.elapsed() < Duration::from_secs(5), "{url}: {:?}", start.elapsed());
+        assert!(start.elapsed() < bound(Duration::from_secs(5)), "{url}: {:?}", start.elapsed());
     }
 }

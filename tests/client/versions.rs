@@ -9,6 +9,7 @@ use ratequeue_api::client::{Client, ClientError, EventMessage, EventsRequest, Re
 use ratequeue_api::feedback::Observation;
 use ratequeue_api::key::CreateKeyRequest;
 use ratequeue_api::{ErrorCode, LeaseState, Load, Resource};
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::fake::{problem, serve};
@@ -177,6 +178,7 @@ async fn reports_each_warning_once() {
 
 #[tokio::test]
 async fn a_too_many_requests_error_is_retried_after_its_delay() {
+    simulate!();
     let busy = |delay_ms: u64| {
         let (status, mut body) = problem(429, "too-many-requests");
         body["retry_after_ms"] = json!(delay_ms);

@@ -4,12 +4,12 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::process::id as process_id;
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use crate::addresses::Addresses;
 use crate::cluster::{Cluster, REGION, assert_success};
 use crate::harness::{concurrency, eventually};
-use crate::machine_lock::MachineLock;
 
 /// Returns the first of this process's six port offsets, for tests that share an IP address with
 /// other test processes.
@@ -30,7 +30,7 @@ async fn reported_addresses(cluster: &Cluster, observer: u64, subject: u64) -> O
 /// from that node itself.
 #[tokio::test]
 async fn a_node_advertises_its_addresses_to_the_others() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     let moved = cluster.follower().await;
     let addresses = cluster.node(moved).addresses;
@@ -73,7 +73,7 @@ async fn a_node_advertises_its_addresses_to_the_others() {
 /// A peer address at which the node is unreachable is not recorded, and the node logs why.
 #[tokio::test]
 async fn an_unreachable_address_is_not_advertised() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     let moved = cluster.follower().await;
     let mut unused_address = cluster.node(moved).addresses.peer;
@@ -98,7 +98,7 @@ async fn an_unreachable_address_is_not_advertised() {
 /// Runs three nodes on `::1`. IPv6 has only this loopback address, so all tests share it.
 #[tokio::test]
 async fn a_cluster_over_ipv6_survives_the_loss_of_its_leader() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let ip = IpAddr::from(Ipv6Addr::LOCALHOST);
     let first = first_port_offset();
     let nodes = (1..=3).map(|id| (id, REGION.to_owned(), Addresses::of(first + id, ip), None));
@@ -131,7 +131,7 @@ async fn a_cluster_over_ipv6_survives_the_loss_of_its_leader() {
 /// leader.
 #[tokio::test]
 async fn regions_reach_each_other_by_name() {
-    let _machine = MachineLock::shared();
+    simulate!();
     // The IPv6 test uses the first three of the six port offsets.
     let (ip, first) = (IpAddr::from(Ipv4Addr::LOCALHOST), first_port_offset() + 3);
     let node = |id, region: &str| (id, region.to_owned(), Addresses::of(first + id, ip), None);

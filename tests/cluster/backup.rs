@@ -6,12 +6,12 @@ use std::process::Output;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, GLOBAL, assert_success};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
-use crate::machine_lock::MachineLock;
 
 const US: &str = "us";
 const EU: &str = "eu";
@@ -163,7 +163,7 @@ async fn verify_and_restart(cluster: &mut Cluster) {
 
 #[tokio::test]
 async fn a_destroyed_cluster_is_restored_from_its_backup() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured_in(&[(EU, 3), (US, 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
@@ -221,7 +221,7 @@ async fn a_destroyed_cluster_is_restored_from_its_backup() {
 
 #[tokio::test]
 async fn a_restored_node_cannot_rejoin_a_running_cluster() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     let file = cluster.test_dir().path().join("all.rqb");
     let file = file.to_str().unwrap();

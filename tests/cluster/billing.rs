@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
+use ratequeue_test_clock::simulate;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -11,7 +12,6 @@ use crate::backup::{lose_everything, restore};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success};
 use crate::harness::billing::{cap, prices, stable_day};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
-use crate::machine_lock::MachineLock;
 use crate::regions::{EU, US, local_regions};
 
 /// Sends a request to each node in turn, with the same idempotency key, until it gets a final
@@ -28,7 +28,7 @@ async fn post_until_final(nodes: &[Client], path: &str, key: &str, body: &Value)
 
 #[tokio::test]
 async fn fifty_workers_on_two_models_get_exactly_their_budget_through_a_failover() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).define("tenants", json!({"match": "tenant:*", "limits": cap(100, "one")})).await;
     for model in ["m0", "m1"] {
@@ -80,7 +80,7 @@ async fn fifty_workers_on_two_models_get_exactly_their_budget_through_a_failover
 
 #[tokio::test]
 async fn earmarks_survive_a_failover_and_a_restart_of_all_nodes() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let node = cluster.at(follower).clone();
@@ -115,7 +115,7 @@ async fn earmarks_survive_a_failover_and_a_restart_of_all_nodes() {
 /// Repeats the release of `first` after each event. It must be counted only once.
 #[tokio::test]
 async fn usage_and_budget_charges_survive_a_retried_release_a_failover_and_a_restore() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (day, mut cluster) = (stable_day().await, Cluster::formed(3).await);
     let (leader, node) = (cluster.leader().await, cluster.at(cluster.follower().await).clone());
     node.define("tenants", json!({"match": "tenant:*", "limits": cap(20_000, "spend")})).await;
@@ -165,7 +165,7 @@ async fn usage_and_budget_charges_survive_a_retried_release_a_failover_and_a_res
 
 #[tokio::test]
 async fn budgets_are_regional_and_usage_spans_all_regions() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (_, mut cluster) = (stable_day().await, local_regions(&[(EU, 3), (US, 1)]).await);
     let node = cluster.at(1).clone();
     // Recreate `r` in each placement. Each time, the lane `all` and a lane that is named after the

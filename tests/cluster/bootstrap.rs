@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ratequeue_api::client::Client;
+use ratequeue_test_clock::simulate;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success, stdout};
 use crate::harness::{concurrency, eventually, run};
 use crate::load::Load;
-use crate::machine_lock::MachineLock;
 use crate::member::Member;
 
 /// Returns the cluster id that each running node reports.
@@ -37,7 +37,7 @@ pub async fn assert_one_cluster(cluster: &Cluster) -> Value {
 
 #[tokio::test]
 async fn a_node_reports_that_it_is_not_bootstrapped() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::started(3).await;
     let node = cluster.at(2);
     node.get("/healthz").await.is(200);
@@ -65,7 +65,7 @@ async fn a_node_reports_that_it_is_not_bootstrapped() {
 
 #[tokio::test]
 async fn init_is_idempotent() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::started(3).await;
     let first = assert_success(&cluster.cli(&["init"]).await);
     assert!(first.contains("cluster test (") && first.contains("is formed: 3 nodes"), "{first}");
@@ -79,7 +79,7 @@ async fn init_is_idempotent() {
 
 #[tokio::test]
 async fn concurrent_inits_bootstrap_one_cluster() {
-    let _machine = MachineLock::shared();
+    simulate!();
     for _ in 0..2 {
         let cluster = Cluster::started(3).await;
         let outputs = futures::future::join_all((0..4).map(|_| cluster.cli(&["init"]))).await;
@@ -93,7 +93,7 @@ async fn concurrent_inits_bootstrap_one_cluster() {
 
 #[tokio::test]
 async fn init_requires_all_nodes_to_be_running() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     cluster.node_mut(1).start().await;
     assert_failure(
@@ -143,7 +143,7 @@ fn unused_address(cluster: &Cluster, id: u64) -> SocketAddr {
 
 #[tokio::test]
 async fn init_rejects_a_wrong_peer_address() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::started(3).await;
     let peer = |id: u64| cluster.node(id).addresses.peer;
     let typo = unused_address(&cluster, 2);
@@ -178,7 +178,7 @@ async fn init_rejects_a_wrong_peer_address() {
 
 #[tokio::test]
 async fn init_fails_while_a_node_listens_on_another_address_than_configured() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     let (addresses, typo) = (cluster.node(3).addresses, unused_address(&cluster, 3));
     let wrong = cluster_file_with_peers(&cluster, "typo.toml", &[(addresses.peer, typo)]);
@@ -208,7 +208,7 @@ async fn init_fails_while_a_node_listens_on_another_address_than_configured() {
 
 #[tokio::test]
 async fn init_rejects_a_node_of_another_cluster() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut other = Cluster::formed(3).await;
     let mut cluster = Cluster::started(3).await;
     let other_id = assert_one_cluster(&other).await;
@@ -238,7 +238,7 @@ async fn init_rejects_a_node_of_another_cluster() {
 
 #[tokio::test]
 async fn a_node_that_lost_its_data_cannot_rejoin_with_its_old_id() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     let wiped = cluster.follower().await;
     cluster.node_mut(wiped).kill().await;
@@ -263,6 +263,7 @@ async fn a_node_that_lost_its_data_cannot_rejoin_with_its_old_id() {
         let response = cluster.at(survivor).acquire("any", json!({})).await;
         assert_eq!(response.status, 503, "served without a quorum: {}", response.text);
         assert_ne!(cluster.at(survivor).group().await["role"], "leader");
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
     cluster.node_mut(leader).start().await;
     cluster.node(survivor).ready().await;
@@ -274,7 +275,7 @@ async fn a_node_that_lost_its_data_cannot_rejoin_with_its_old_id() {
 
 #[tokio::test]
 async fn a_directory_of_another_node_or_cluster_is_rejected() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     for member in cluster.members.values_mut() {
         member.kill().await;
@@ -305,7 +306,7 @@ async fn a_directory_of_another_node_or_cluster_is_rejected() {
 
 #[tokio::test]
 async fn an_error_in_a_cluster_file_names_its_location() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::configured(3);
     let good = fs::read_to_string(&cluster.file).unwrap();
 
@@ -335,7 +336,7 @@ async fn an_error_in_a_cluster_file_names_its_location() {
 
 #[tokio::test]
 async fn all_nodes_can_change_their_addresses_at_once() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("r", concurrency(1)).await;
     let lease = cluster.at(2).granted("r", json!({"ttl_ms": 600_000})).await.id();
@@ -363,7 +364,7 @@ async fn all_nodes_can_change_their_addresses_at_once() {
 
 #[tokio::test]
 async fn the_cluster_recovers_after_all_nodes_crash_at_once() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("kept", concurrency(3)).await;
     let held = cluster.at(2).granted("kept", json!({"ttl_ms": 600_000})).await.id();
@@ -400,7 +401,7 @@ async fn the_cluster_recovers_after_all_nodes_crash_at_once() {
 
 #[tokio::test]
 async fn repeating_init_with_a_key_creates_no_further_key() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     let key = cluster.start_with_keys().await;
     for target in [["--cluster", cluster.file.to_str().unwrap()], ["--url", &cluster.node(2).url()]]

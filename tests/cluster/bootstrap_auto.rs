@@ -4,9 +4,10 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
+use ratequeue_test_clock::simulate;
+
 use crate::cluster::{Cluster, assert_success};
 use crate::harness::{concurrency, eventually, key_in, run};
-use crate::machine_lock::MachineLock;
 
 /// Waits for the first API key, and returns its file and the key.
 async fn first_key(cluster: &Cluster) -> (PathBuf, String) {
@@ -18,7 +19,7 @@ async fn first_key(cluster: &Cluster) -> (PathBuf, String) {
 
 #[tokio::test]
 async fn nodes_bootstrap_automatically_once_all_are_running() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     for member in cluster.members.values_mut() {
         member.args.extend(["--form", "--auth=on"].map(str::to_owned));
@@ -57,7 +58,7 @@ async fn nodes_bootstrap_automatically_once_all_are_running() {
 
 #[tokio::test]
 async fn a_node_that_lost_its_data_forms_no_second_cluster() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     for member in cluster.members.values_mut() {
         member.args.extend(["--form", "--auth=on"].map(str::to_owned));
@@ -79,7 +80,7 @@ async fn a_node_that_lost_its_data_forms_no_second_cluster() {
 
 #[tokio::test]
 async fn init_bootstraps_the_cluster_through_the_url_of_one_node() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     for member in cluster.members.values_mut() {
         member.args.push("--auth=on".to_owned());

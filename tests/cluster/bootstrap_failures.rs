@@ -2,13 +2,13 @@
 
 use std::fs;
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
 use crate::bootstrap::{assert_not_bootstrapped, assert_one_cluster, cluster_ids};
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure};
 use crate::harness::{ApiResponse, concurrency, eventually, run};
-use crate::machine_lock::MachineLock;
 use crate::member::Member;
 
 /// The number of attempts to interrupt a bootstrap before the global group exists. That time window
@@ -32,7 +32,7 @@ pub async fn adopt(
 
 #[tokio::test]
 async fn init_rejects_a_node_in_the_wrong_region() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     let (addresses, dir) = (cluster.node(3).addresses, cluster.test_dir().path().to_owned());
     let text = fs::read_to_string(&cluster.file).unwrap();
@@ -54,7 +54,7 @@ async fn init_rejects_a_node_in_the_wrong_region() {
 
 #[tokio::test]
 async fn nodes_that_were_adopted_to_join_never_bootstrap_a_cluster() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(2).await;
     let id = assert_one_cluster(&cluster).await;
     // Start the nodes of a new region with a cluster file that lists only that region.
@@ -85,7 +85,7 @@ async fn nodes_that_were_adopted_to_join_never_bootstrap_a_cluster() {
 /// The `init` command dies between the steps of a bootstrap, and then a node loses its data.
 #[tokio::test]
 async fn an_interrupted_bootstrap_resumes() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::started(3).await;
     let nodes: Vec<Value> = (1..=3)
         .map(|id| {
@@ -112,7 +112,7 @@ async fn an_interrupted_bootstrap_resumes() {
 /// Once every node is adopted, the nodes finish the bootstrap without the `init` command.
 #[tokio::test]
 async fn adopted_nodes_finish_the_bootstrap_after_init_is_killed() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::started(3).await;
     let mut init = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
 
@@ -149,7 +149,7 @@ async fn is_formed(cluster: &Cluster, at: u64, group: &str) -> bool {
 /// exists.
 #[tokio::test]
 async fn a_node_that_loses_its_directory_before_the_global_group_exists_bootstraps_again() {
-    let _machine = MachineLock::shared();
+    simulate!();
     for _ in 0..ATTEMPTS_MAX {
         let mut cluster = Cluster::configured_in(&[("eu", 2), ("us", 1)]);
         cluster.start().await;

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::{bound, simulate};
 use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::json;
@@ -9,7 +10,6 @@ use tokio::task::JoinHandle;
 
 use crate::cluster::Cluster;
 use crate::harness::{ApiResponse, Client, concurrency, eventually, sleep_until};
-use crate::machine_lock::MachineLock;
 use crate::regions::{AP, EU, US, local_regions};
 
 /// The resource's `claim_ms`: the time that a disconnected client has to claim its granted lease.
@@ -39,7 +39,7 @@ async fn spawn_queued_acquire(
 
 #[tokio::test]
 async fn a_disconnect_at_a_follower_delays_the_next_waiter_only_briefly() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::formed(3).await;
     let resource = json!({"limits": concurrency(1), "queue": {"claim_ms": CLAIM.as_millis()}});
     let created = || async {
@@ -67,7 +67,7 @@ async fn a_disconnect_at_a_follower_delays_the_next_waiter_only_briefly() {
                 || async { (at_leader.leases("r", "waiting").await.len() == 1).then_some(()) };
             let start = Instant::now();
             eventually("the disconnected waiter has left the queue", is_alone).await;
-            assert!(start.elapsed() < MARGIN, "{:?}", start.elapsed());
+            assert!(start.elapsed() < bound(MARGIN), "{:?}", start.elapsed());
         }
         at_leader
             .request(Method::POST, &format!("/v1/leases/{held}/release"), &[], None)
@@ -92,7 +92,7 @@ async fn a_disconnect_at_a_follower_delays_the_next_waiter_only_briefly() {
 /// leases already granted to the other items must end.
 #[tokio::test]
 async fn a_client_that_dies_before_its_batch_response_holds_nothing() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     for region in [EU, US, AP] {
         let body = json!({"placement": region, "limits": concurrency(1)});
@@ -131,7 +131,7 @@ async fn a_client_that_dies_before_its_batch_response_holds_nothing() {
 
 #[tokio::test]
 async fn the_retry_of_a_relayed_batch_gets_the_lease_of_its_cancelled_attempt() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     cluster
         .at(1)

@@ -1,10 +1,10 @@
 //! Percent-encoded ids in names.
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, assert_success};
 use crate::harness::{concurrency, run};
-use crate::machine_lock::MachineLock;
 
 /// The id `a|b`, percent-encoded as a name.
 const NAME: &str = "a%7Cb";
@@ -18,7 +18,7 @@ fn definition_with(field: &str, value: Value) -> Value {
 
 #[tokio::test]
 async fn encoded_names_are_accepted_wherever_a_name_appears() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::formed(3).await;
     cluster.at(1).create("r", concurrency(100)).await;
     cluster.at(1).create_fast("fast", json!({"limits": concurrency(1_000)})).await;
@@ -60,7 +60,7 @@ async fn encoded_names_are_accepted_wherever_a_name_appears() {
 
 #[tokio::test]
 async fn the_command_line_and_the_rust_client_encode_a_lane_once() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::formed(1).await;
     // Each lane may acquire once, so a rejection shows that a lane has been used.
     let limit = json!({"kind": "rate", "quota": 10, "window_ms": 3_600_000, "cost": "one"});

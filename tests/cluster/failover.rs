@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use ratequeue_api::AcquireRequest;
 use ratequeue_api::client::Client;
 use ratequeue_api::lease::LeaseState;
+use ratequeue_test_clock::{bound, simulate};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::harness::{concurrency, eventually};
 use crate::load::{Limits, Load, median};
-use crate::machine_lock::MachineLock;
 
 const KILLS: usize = 20;
 const WORKERS: usize = 24;
@@ -21,7 +21,7 @@ const WAITERS: usize = 8;
 const LONG_TTL_MS: u64 = 600_000;
 
 /// The bound on the median gap between grants during a failover. The design target is 600 ms, and
-/// the test prints the measured median. This bound allows for a busy machine.
+/// the test prints the measured median.
 const MEDIAN_MAX: Duration = Duration::from_millis(900);
 /// The bound on the gap during any one failover.
 const GAP_MAX: Duration = Duration::from_millis(2_500);
@@ -34,8 +34,8 @@ struct Kill {
 }
 
 #[tokio::test]
-async fn timed_leader_crashes_lose_no_lease_and_exceed_no_limit() {
-    let _machine = MachineLock::alone();
+async fn leader_crashes_lose_no_lease_and_exceed_no_limit() {
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     let client = cluster.client();
     cluster.at(1).create("work", LIMITS.json()).await;
@@ -76,8 +76,8 @@ async fn timed_leader_crashes_lose_no_lease_and_exceed_no_limit() {
     );
     println!("failover: gaps {gaps:.0?}, median {:.0?}", median(&gaps));
     println!("failover: gaps while the node rejoined {rejoin_gaps:.0?}");
-    assert!(gaps.iter().all(|gap| *gap <= GAP_MAX), "a gap is over {GAP_MAX:?}: {gaps:?}");
-    assert!(median(&gaps) <= MEDIAN_MAX, "the median gap is over {MEDIAN_MAX:?}: {gaps:?}");
+    assert!(gaps.iter().all(|gap| *gap <= bound(GAP_MAX)), "a gap is over {GAP_MAX:?}: {gaps:?}");
+    assert!(median(&gaps) <= bound(MEDIAN_MAX), "the median gap is over {MEDIAN_MAX:?}: {gaps:?}");
     cluster.verify("work", &history).await;
 }
 

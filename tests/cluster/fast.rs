@@ -5,11 +5,11 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::{bound, simulate};
 use serde_json::json;
 
 use crate::cluster::{Cluster, GLOBAL, stdout};
 use crate::harness::{concurrency, eventually, run};
-use crate::machine_lock::MachineLock;
 use crate::regions::{EU, US, local_regions};
 
 /// Starts three nodes with the fast resource `r`, and returns the ids of the leader and a follower.
@@ -21,8 +21,8 @@ async fn fast_cluster() -> (Cluster, u64, u64) {
 }
 
 #[tokio::test]
-async fn timed_a_lease_outlives_a_holder_that_could_not_settle_it() {
-    let _machine = MachineLock::alone();
+async fn a_lease_outlives_a_holder_that_could_not_settle_it() {
+    simulate!();
     let (mut cluster, _, holder) = fast_cluster().await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != holder).collect();
     cluster.at(holder).granted_fast("r", json!({})).await;
@@ -47,8 +47,8 @@ async fn timed_a_lease_outlives_a_holder_that_could_not_settle_it() {
 }
 
 #[tokio::test]
-async fn timed_a_pause_returns_only_after_a_stalled_holder_can_no_longer_grant() {
-    let _machine = MachineLock::alone();
+async fn a_pause_returns_only_after_a_stalled_holder_can_no_longer_grant() {
+    simulate!();
     let (cluster, leader, holder) = fast_cluster().await;
     cluster.at(holder).granted_fast("r", json!({})).await;
     cluster.node(holder).suspend();
@@ -57,8 +57,8 @@ async fn timed_a_pause_returns_only_after_a_stalled_holder_can_no_longer_grant()
 }
 
 #[tokio::test]
-async fn timed_a_retried_change_also_waits_for_a_stalled_holder() {
-    let _machine = MachineLock::alone();
+async fn a_retried_change_also_waits_for_a_stalled_holder() {
+    simulate!();
     let (cluster, leader, holder) = fast_cluster().await;
     cluster.at(holder).granted_fast("r", json!({})).await;
     cluster.node(holder).suspend();
@@ -90,8 +90,8 @@ async fn assert_grants_nothing(cluster: &Cluster, holder: u64) {
 
 /// As behind a round-robin balancer. A release that waited for a batch would take about 20 ms.
 #[tokio::test]
-async fn timed_releases_at_another_node_do_not_wait_for_a_batch_of_settles() {
-    let _machine = MachineLock::alone();
+async fn releases_at_another_node_do_not_wait_for_a_batch_of_settles() {
+    simulate!();
     let (cluster, leader, follower) = fast_cluster().await;
     let (holder, other) = (cluster.at(leader), cluster.at(follower));
     let mut times = Vec::new();
@@ -102,12 +102,12 @@ async fn timed_releases_at_another_node_do_not_wait_for_a_batch_of_settles() {
         times.push(since.elapsed());
     }
     times.sort();
-    assert!(times[30] < Duration::from_millis(14), "{times:?}");
+    assert!(times[30] < bound(Duration::from_millis(14)), "{times:?}");
 }
 
 #[tokio::test]
 async fn a_holder_returns_its_blocks_on_shutdown() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (mut cluster, leader, holder) = fast_cluster().await;
     let lease = cluster.at(holder).granted_fast("r", json!({})).await;
     cluster.node_mut(holder).stop().await;
@@ -123,7 +123,7 @@ async fn a_holder_returns_its_blocks_on_shutdown() {
 
 #[tokio::test]
 async fn a_fast_global_resource_keeps_its_clients_in_their_region() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 2), (US, 2)]).await;
     let body = json!({"placement": "global", "limits": concurrency(1_000)});
     cluster.at(1).create_fast("r", body).await;
@@ -145,7 +145,7 @@ async fn a_fast_global_resource_keeps_its_clients_in_their_region() {
 
 #[tokio::test]
 async fn doctor_warns_while_a_holder_cannot_settle() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (mut cluster, _, holder) = fast_cluster().await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != holder).collect();
     let url = cluster.node(holder).url();

@@ -3,13 +3,13 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::simulate;
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use crate::cluster::Cluster;
 use crate::harness::{ApiResponse, Client, concurrency, eventually, sleep_until};
-use crate::machine_lock::MachineLock;
 
 /// Longer than an abandoned waiter stays queued: 15 s, or 28 s after a leader election.
 const LONG_WAIT: Duration = Duration::from_secs(29);
@@ -97,7 +97,7 @@ fn assert_routing_headers(response: &ApiResponse, cluster: &Cluster, leader: u64
 
 #[tokio::test]
 async fn every_node_serves_every_request() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     for serving in 1..=3 {
@@ -136,7 +136,7 @@ async fn every_node_serves_every_request() {
 
 #[tokio::test]
 async fn an_idempotency_key_returns_the_same_lease_at_every_node() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::formed(3).await;
     cluster.at(2).create("queue", concurrency(5)).await;
     let path = "/v1/resources/queue/acquire";
@@ -158,7 +158,7 @@ async fn an_idempotency_key_returns_the_same_lease_at_every_node() {
 
 #[tokio::test]
 async fn a_release_at_one_follower_grants_a_waiter_at_another() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (cluster, holder) = cluster_with_held_slot().await;
     let (leader, followers) = (cluster.leader().await, cluster.followers().await);
     let first = wait_at(cluster.at(followers[0]), "first").await;
@@ -174,7 +174,7 @@ async fn a_release_at_one_follower_grants_a_waiter_at_another() {
 
 #[tokio::test]
 async fn a_waiter_at_a_follower_keeps_its_position_while_it_is_connected() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (cluster, holder) = cluster_with_held_slot().await;
     let followers = cluster.followers().await;
     let start = Instant::now();
@@ -207,7 +207,7 @@ async fn a_waiter_at_a_follower_keeps_its_position_while_it_is_connected() {
 
 #[tokio::test]
 async fn a_waiter_whose_node_dies_keeps_its_position_by_retrying_at_another() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (mut cluster, holder) = cluster_with_held_slot().await;
     let followers = cluster.followers().await;
     let first = wait_at(cluster.at(followers[0]), "first").await;
@@ -236,7 +236,7 @@ async fn a_waiter_whose_node_dies_keeps_its_position_by_retrying_at_another() {
 
 #[tokio::test]
 async fn long_polls_at_followers_survive_a_failover() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (mut cluster, holder) = cluster_with_held_slot().await;
     let (leader, followers) = (cluster.leader().await, cluster.followers().await);
     let first = wait_at(cluster.at(followers[0]), "first").await;
@@ -250,8 +250,8 @@ async fn long_polls_at_followers_survive_a_failover() {
 
 /// Lists are read from the local replica, whose commit notice the leader may be holding back.
 #[tokio::test]
-async fn timed_a_follower_without_clients_lists_what_was_just_written() {
-    let _machine = MachineLock::alone();
+async fn a_follower_without_clients_lists_what_was_just_written() {
+    simulate!();
     let cluster = Cluster::formed(3).await;
     let (leader, follower) =
         (cluster.at(cluster.leader().await), cluster.at(cluster.follower().await));

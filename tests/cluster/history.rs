@@ -5,13 +5,13 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use ratequeue_api::series::StatsSeries;
+use ratequeue_test_clock::simulate;
 use rustix::process::Signal;
 use serde_json::json;
 
 use crate::cluster::{Cluster, GLOBAL};
 use crate::harness::{eventually, sleep_until};
 use crate::load::{History, Limits, Load};
-use crate::machine_lock::MachineLock;
 
 /// At most 100 grants a second.
 const LIMITS: Limits = Limits { slots: 10, rate: 5, window: Duration::from_millis(50) };
@@ -80,7 +80,7 @@ async fn assert_agrees(cluster: &Cluster, id: u64, grants: &[Span]) -> Vec<u64> 
 
 #[tokio::test]
 async fn a_rolling_restart_and_a_suspension_leave_gaps_but_no_spike() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("work", LIMITS.json()).await;
     let load = Load::start(&cluster.urls([1, 2, 3]), "work", 2);
@@ -118,7 +118,7 @@ async fn a_rolling_restart_and_a_suspension_leave_gaps_but_no_spike() {
 /// Runs without load, because a late entry could reveal the suspension before the next sample.
 #[tokio::test]
 async fn a_suspension_shorter_than_the_election_timeout_leaves_a_gap_instead_of_zeros() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     // The follower then keeps its leader through 3.3 s of silence.
     cluster.global = "[global]\nround_trip_ms = 500\n".to_owned();
@@ -153,7 +153,7 @@ async fn a_suspension_shorter_than_the_election_timeout_leaves_a_gap_instead_of_
 
 #[tokio::test]
 async fn a_leader_that_was_replaced_while_suspended_shows_no_spike() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::formed(3).await;
     cluster.at(1).create("work", LIMITS.json()).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, GLOBAL, REGION};
 use crate::harness::{concurrency, eventually, sleep_until};
-use crate::machine_lock::MachineLock;
 
 /// Longer than any of the leader's periodic timers, such as its 5 s tick.
 const MEASUREMENT_TIME: Duration = Duration::from_secs(6);
@@ -19,7 +19,7 @@ async fn field_of_all_views(cluster: &Cluster, field: &str) -> Vec<Value> {
 
 #[tokio::test]
 async fn an_idle_cluster_writes_nothing() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::formed(3).await;
     cluster.at(1).create("r", concurrency(2)).await;
     let released = cluster.at(2).granted("r", json!({})).await.id();

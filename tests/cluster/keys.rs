@@ -3,11 +3,11 @@
 
 use std::fs;
 
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use crate::cluster::{Cluster, REGION, assert_success};
 use crate::harness::{ApiResponse, Client, eventually};
-use crate::machine_lock::MachineLock;
 use crate::netns::Cut;
 use crate::partition::network;
 
@@ -26,8 +26,7 @@ pub async fn catch_up(admin: &Client) {
 }
 
 #[tokio::test]
-async fn timed_a_revoked_key_stays_valid_only_on_a_partitioned_node() {
-    let _machine = MachineLock::alone();
+async fn a_revoked_key_stays_valid_only_on_a_partitioned_node() {
     let Some(network) = network() else { return };
     let nodes = (1..=3).map(|id| {
         (u64::from(id), REGION.to_owned(), network.addresses(id), Some(network.namespace(id)))
@@ -75,7 +74,7 @@ async fn timed_a_revoked_key_stays_valid_only_on_a_partitioned_node() {
 
 #[tokio::test]
 async fn the_follower_that_revokes_a_key_rejects_it_in_the_next_request() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     let key = cluster.start_with_keys().await;
     // At least two of the nodes are followers.
@@ -91,7 +90,7 @@ async fn the_follower_that_revokes_a_key_rejects_it_in_the_next_request() {
 /// get 401 even when the node has no quorum.
 #[tokio::test]
 async fn invalid_keys_get_401_without_a_quorum() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     let key = cluster.start_with_keys().await;
     let admin = cluster.at(1).with_key(&key);
@@ -118,7 +117,7 @@ async fn invalid_keys_get_401_without_a_quorum() {
 
 #[tokio::test]
 async fn a_supplied_first_key_is_the_only_one_after_init() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     let key = format!("rq_{}_{}", "a".repeat(16), "b".repeat(64));
     let flag = format!("--admin-key-file={}", cluster.test_dir().file("key", &key).display());
@@ -135,7 +134,7 @@ async fn a_supplied_first_key_is_the_only_one_after_init() {
 
 #[tokio::test]
 async fn a_running_cluster_gives_its_first_key_only_to_the_owner_of_a_data_directory() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     for id in 1..=3 {
         cluster.node_mut(id).stop().await;
@@ -162,7 +161,7 @@ async fn a_running_cluster_gives_its_first_key_only_to_the_owner_of_a_data_direc
 
 #[tokio::test]
 async fn a_node_that_missed_the_first_key_requires_it_once_it_has_caught_up() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     cluster.node_mut(3).stop().await;
     let created = create_reader_key(cluster.at(1)).await;

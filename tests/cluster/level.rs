@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::simulate;
 use reqwest::Method;
 use serde_json::json;
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success};
 use crate::harness::billing::weekly;
 use crate::harness::{LEVEL, concurrency, eventually, sleep_until};
-use crate::machine_lock::MachineLock;
 
 /// The node that simulates the previous release.
 const OLD_NODE: u64 = 3;
@@ -21,7 +21,7 @@ async fn level_at(cluster: &Cluster, id: u64) -> u64 {
 
 #[tokio::test]
 async fn the_level_rises_once_the_last_member_supports_it() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     cluster.node_mut(OLD_NODE).level_max = Some(PREVIOUS);
     cluster.start().await;
@@ -74,7 +74,7 @@ async fn the_level_rises_once_the_last_member_supports_it() {
 /// Node 4 tries to join with an older version, and then a member is rolled back to that version.
 #[tokio::test]
 async fn a_node_that_does_not_support_the_level_cannot_join_or_restart() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     eventually("the level rises", || async {
         (level_at(&cluster, 1).await == LEVEL).then_some(())
@@ -112,7 +112,7 @@ async fn levels_at(cluster: &Cluster, id: u64) -> [u64; 2] {
 
 #[tokio::test]
 async fn a_node_of_a_new_cluster_is_ready_only_once_the_level_is_raised() {
-    let _machine = MachineLock::shared();
+    simulate!();
     // Node 4 is a learner of the global group, and joins it last.
     for level_max in [None, Some(PREVIOUS)] {
         let mut cluster = Cluster::configured(4);
@@ -130,7 +130,7 @@ async fn a_node_of_a_new_cluster_is_ready_only_once_the_level_is_raised() {
 
 #[tokio::test]
 async fn an_upgraded_region_can_be_rolled_back_while_another_is_not_upgraded() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
     cluster.members.values_mut().for_each(|member| member.level_max = Some(PREVIOUS));
     cluster.start().await;
@@ -160,7 +160,7 @@ async fn an_upgraded_region_can_be_rolled_back_while_another_is_not_upgraded() {
 
 #[tokio::test]
 async fn edits_keep_caps_at_the_previous_level_and_mean_the_same_after_the_rise() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     cluster.node_mut(OLD_NODE).level_max = Some(PREVIOUS);
     cluster.start().await;

@@ -6,7 +6,6 @@
 //!   addresses.rs     allocates listen addresses
 //!   netns.rs         builds network namespaces that can be partitioned
 //!   load.rs          runs clients that acquire and release, and records their history
-//!   machine_lock.rs  gives timed tests exclusive use of the machine
 //! ```
 //!
 //! Every other module tests the subject that it is named after.
@@ -38,7 +37,6 @@ mod idle;
 mod keys;
 mod level;
 mod load;
-mod machine_lock;
 mod member;
 mod members;
 mod metrics;

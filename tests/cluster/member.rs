@@ -6,7 +6,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use reqwest::Method;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tokio::process::{Child, Command};
 
 use crate::addresses::Addresses;
@@ -201,16 +201,15 @@ impl Member {
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill_process(self.pid(), signal).unwrap();
+        crate::harness::signal(self.child(), signal);
     }
 
-    fn pid(&self) -> Pid {
-        let pid = self.child.as_ref().and_then(Child::id).expect("the node is running");
-        Pid::from_raw(i32::try_from(pid).unwrap()).unwrap()
+    fn child(&self) -> &Child {
+        self.child.as_ref().expect("the node is running")
     }
 
     pub fn suspend(&self) {
-        suspend(self.pid());
+        suspend(self.child());
     }
 
     /// Sends SIGKILL and waits for the process to exit.

@@ -4,16 +4,16 @@
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use ratequeue_test_clock::simulate;
+use rustix::process::Signal;
 use serde_json::json;
 use tokio::task::JoinSet;
 
 use crate::addresses::{Addresses, loopback};
 use crate::bootstrap_failures::adopt;
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success};
-use crate::harness::{concurrency, eventually};
+use crate::harness::{concurrency, eventually, signal};
 use crate::load::{Limits, Load};
-use crate::machine_lock::MachineLock;
 
 const LIMITS: Limits = Limits { slots: 5, rate: 50, window: Duration::from_millis(50) };
 const WORKERS: usize = 16;
@@ -69,7 +69,7 @@ async fn wait_for_voters(cluster: &Cluster, seen_by: &[u64], voters: &[u64]) {
 
 #[tokio::test]
 async fn a_fourth_node_joins_and_another_leaves() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut loaded = cluster_under_load().await;
     assert!(loaded.add(4).await.contains("node 4 votes in group eu now"));
     wait_for_voters(&loaded.cluster, &[1, 2, 3, 4], &[1, 2, 3, 4]).await;
@@ -97,7 +97,7 @@ async fn a_fourth_node_joins_and_another_leaves() {
 
 #[tokio::test]
 async fn a_lost_node_is_replaced_by_one_with_a_new_id() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut loaded = cluster_under_load().await;
     let lost = loaded.cluster.leader().await;
     loaded.cluster.node_mut(lost).kill().await;
@@ -140,7 +140,7 @@ async fn with_separate_leaders() -> Cluster {
 
 #[tokio::test]
 async fn a_regional_leader_that_just_froze_can_be_removed() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = with_separate_leaders().await;
     cluster.node(1).suspend();
     assert_success(&cluster.cli(&["remove-node", "--id", "1", "--shrink"]).await);
@@ -150,7 +150,7 @@ async fn a_regional_leader_that_just_froze_can_be_removed() {
 
 #[tokio::test]
 async fn a_change_requested_during_a_regional_election_succeeds() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let replace: &[&str] = &["replace-node", "--id", "1", "--with", "4"];
     for (command, voters) in [
         (replace, vec![2, 3, 4]),
@@ -168,7 +168,7 @@ async fn a_change_requested_during_a_regional_election_succeeds() {
 
 #[tokio::test]
 async fn a_change_that_would_cost_the_majority_is_rejected() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     let followers = cluster.followers().await;
     cluster.node_mut(followers[0]).kill().await;
@@ -197,7 +197,7 @@ async fn a_change_that_would_cost_the_majority_is_rejected() {
 
 #[tokio::test]
 async fn an_unreachable_or_wiped_node_cannot_be_added() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
 
     // Try a node that is not running. With the data of another node, it does not even start.
@@ -235,7 +235,7 @@ async fn an_unreachable_or_wiped_node_cannot_be_added() {
 
 #[tokio::test]
 async fn a_new_node_is_reached_right_after_its_restart() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     cluster.configure_node(4).start().await;
     let view = cluster.at(1).get("/v1/cluster").await;
@@ -259,7 +259,7 @@ async fn a_new_node_is_reached_right_after_its_restart() {
 
 #[tokio::test]
 async fn transfer_leader_and_drain_move_the_leadership() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let loaded = cluster_under_load().await;
     for to in [1, 2, 3, 1] {
         let output = assert_success(
@@ -331,8 +331,8 @@ async fn wait_until(what: &str, timeout: Duration, mut condition: impl AsyncFnMu
 /// The log is purged up to the older of two checkpoints. The test gets the first from a clean stop,
 /// and the second from the one-minute interval.
 #[tokio::test]
-async fn slow_a_node_that_is_far_behind_catches_up() {
-    let _machine = MachineLock::shared();
+async fn nightly_a_node_that_is_far_behind_catches_up() {
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("kept", concurrency(1)).await;
     let kept = cluster.at(1).granted("kept", json!({"ttl_ms": 600_000})).await.id();
@@ -392,7 +392,7 @@ async fn slow_a_node_that_is_far_behind_catches_up() {
 
 #[tokio::test]
 async fn nodes_that_join_at_the_same_time_all_vote() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     for id in [4, 5, 6] {
         cluster.configure_node(id).start().await;
@@ -407,7 +407,7 @@ async fn nodes_that_join_at_the_same_time_all_vote() {
 /// it.
 #[tokio::test]
 async fn a_membership_change_survives_the_loss_of_its_command_and_its_leader() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("kept", concurrency(1)).await;
     cluster.configure_node(4).start().await;
@@ -444,7 +444,7 @@ async fn a_membership_change_survives_the_loss_of_its_command_and_its_leader() {
 /// A `ratequeue dev` node grows into a three-node cluster and keeps its data.
 #[tokio::test]
 async fn a_dev_node_grows_into_a_three_node_cluster() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let ip = loopback();
     let one = vec![(1, "local".to_owned(), Addresses::of(1, ip), None)];
     let mut cluster = Cluster::of("dev", ip, one);
@@ -455,8 +455,7 @@ async fn a_dev_node_grows_into_a_three_node_cluster() {
     cluster.node(1).ready().await;
     cluster.at(1).create("tried", concurrency(1)).await;
     let kept = cluster.at(1).granted("tried", json!({"ttl_ms": 600_000})).await.id();
-    let pid = Pid::from_raw(dev.id().unwrap().try_into().unwrap()).unwrap();
-    kill_process(pid, Signal::TERM).unwrap();
+    signal(&dev, Signal::TERM);
     assert!(dev.wait().await.unwrap().success());
 
     for id in [2, 3] {

@@ -2,14 +2,14 @@
 //! metric is missing.
 
 use std::collections::BTreeSet;
-use std::io::Write;
-use std::process::{Command, Stdio};
+use std::fs::File;
+use std::process::Command;
 
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use crate::cluster::Cluster;
-use crate::harness::{concurrency, eventually, large_limits, rate};
-use crate::machine_lock::MachineLock;
+use crate::harness::{TestDir, concurrency, eventually, large_limits, rate};
 
 /// Returns the values of the samples whose name and labels start with `sample`.
 fn values(text: &str, sample: &str) -> Vec<u64> {
@@ -19,7 +19,7 @@ fn values(text: &str, sample: &str) -> Vec<u64> {
 
 #[tokio::test]
 async fn gauges_summed_over_the_nodes_equal_the_group_totals() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     cluster.at(1).create("r", concurrency(5)).await;
@@ -57,12 +57,12 @@ fn documented() -> BTreeSet<String> {
 
 /// Asserts that promtool finds no fault in the metrics' names, units, types and help texts.
 fn lint(text: &str) {
+    let dir = TestDir::new();
+    let input = File::open(dir.file("metrics", text)).unwrap();
     let mut promtool = Command::new("promtool");
-    promtool.args(["check", "metrics"]).stdin(Stdio::piped());
-    let promtool = promtool.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut promtool = promtool.expect("promtool is needed: scripts/setup.sh test");
-    promtool.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
-    let output = promtool.wait_with_output().unwrap();
+    // Go makes its own system calls, so promtool must run outside the simulator.
+    promtool.args(["check", "metrics"]).stdin(input).env("MACHINE", "");
+    let output = promtool.output().expect("promtool is needed: scripts/setup.sh system");
     let findings = [output.stdout, output.stderr].concat();
     assert!(
         output.status.success() && findings.is_empty(),
@@ -75,7 +75,7 @@ fn lint(text: &str) {
 /// checkpoints, lanes, templates, fast grants, the adaptive pace, budgets and a second region.
 #[tokio::test]
 async fn busy_nodes_export_exactly_the_documented_metrics() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured_in(&[("eu", 3), ("us", 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();

@@ -18,7 +18,6 @@ use tokio::task::JoinHandle;
 
 use crate::cluster::{Cluster, REGION, assert_success};
 use crate::harness::{ApiResponse, concurrency, eventually};
-use crate::machine_lock::MachineLock;
 use crate::member::Member;
 use crate::netns::Network;
 
@@ -222,8 +221,7 @@ impl Worker {
 }
 
 #[tokio::test]
-async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
-    let _machine = MachineLock::alone();
+async fn nodes_are_found_by_host_name_after_their_addresses_change() {
     let Some(mut named) = NamedCluster::configured(3) else { return };
 
     // The start order does not matter. Node 3 waits until its name resolves, while the others
@@ -296,8 +294,7 @@ async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
 /// Runs the nodes as an orchestrator does: with identical command lines, and replaced one at a
 /// time.
 #[tokio::test]
-async fn timed_pods_form_a_cluster_and_are_replaced_one_by_one() {
-    let _machine = MachineLock::alone();
+async fn pods_form_a_cluster_and_are_replaced_one_by_one() {
     let Some(mut named) = NamedCluster::configured(0) else { return };
     for member in named.cluster.members.values_mut() {
         member.host = Some(format!("node-{}", member.id));

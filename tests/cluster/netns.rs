@@ -3,7 +3,7 @@
 //! ```text
 //!   namespace of node N          namespace of the switch          where the test runs
 //!     peer 198.18.0.N  ---- pN --- bridge "peers"
-//!     http 198.19.x.y  ---- hN --- bridge "http" ---- root ------- rqPID 198.19.x.14
+//!     http 198.19.x.y  ---- hN --- bridge "http" ---- root ------- rqTID 198.19.x.14
 //! ```
 //! Peer traffic uses the bridge `peers` and client requests use `http`, so a test can still reach a
 //! partitioned node.
@@ -51,10 +51,10 @@ impl Network {
     /// # Errors
     /// Returns the error of the `ip` command that failed.
     pub fn create(nodes: u8) -> Result<Self, String> {
-        let pid = std::process::id();
-        // The process id selects one of the 4,096 /28 subnets of 198.19.0.0/16.
-        let [.., high, low] = ((pid % 4_096) << 4).to_be_bytes();
-        let network = Self { tag: format!("rq{pid}"), nodes, subnet: [198, 19, high, low] };
+        // The id of the test's thread selects one of the 4,096 /28 subnets of 198.19.0.0/16.
+        let thread = rustix::thread::gettid().as_raw_nonzero().get();
+        let [.., high, low] = ((thread % 4_096) << 4).to_be_bytes();
+        let network = Self { tag: format!("rq{thread}"), nodes, subnet: [198, 19, high, low] };
         let (switch, tag, test_ip) = (network.switch(), &network.tag, network.http_ip(TEST_HOST));
         ip(&format!("netns add {switch}"))?;
 

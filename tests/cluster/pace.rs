@@ -1,11 +1,11 @@
 //! The adaptive pace and expiring observations, across failover, restart and feature levels.
 
+use ratequeue_test_clock::simulate;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, assert_success};
 use crate::harness::{ApiResponse, Client, run};
-use crate::machine_lock::MachineLock;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -43,7 +43,7 @@ async fn assert_feedback_holds(client: &Client) {
 
 #[tokio::test]
 async fn the_pace_and_a_debit_survive_a_failover_and_a_restart() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let client = cluster.at(follower).clone();
@@ -96,7 +96,7 @@ async fn the_pace_and_a_debit_survive_a_failover_and_a_restart() {
 
 #[tokio::test]
 async fn every_route_rejects_an_invalid_limit_or_reset_in_an_observation() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::formed(1).await;
     let client = cluster.at(1);
     client.create("r", crate::harness::rate(1_000, DAY_MS)).await;

@@ -12,7 +12,6 @@ use serde_json::json;
 use crate::cluster::{Cluster, REGION};
 use crate::harness::{Client, concurrency};
 use crate::load::{Limits, Load};
-use crate::machine_lock::MachineLock;
 use crate::netns::{Cut, Network};
 
 const CUTS: usize = 20;
@@ -71,8 +70,7 @@ async fn wait_for_no_quorum(node: &Client) -> (Duration, Duration) {
 }
 
 #[tokio::test]
-async fn timed_a_node_returning_from_a_partition_does_not_depose_the_leader() {
-    let _machine = MachineLock::alone();
+async fn nightly_a_node_returning_from_a_partition_does_not_depose_the_leader() {
     let Some(network) = network() else { return };
     let nodes = (1..=3).map(|id| {
         (u64::from(id), REGION.to_owned(), network.addresses(id), Some(network.namespace(id)))

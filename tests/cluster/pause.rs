@@ -4,12 +4,12 @@
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
+use ratequeue_test_clock::{bound, simulate};
 use rustix::process::Signal;
 
 use crate::cluster::Cluster;
 use crate::harness::sleep_until;
 use crate::load::{Grant, Limits, Load};
-use crate::machine_lock::MachineLock;
 
 /// There are enough slots to leave some free while the `LEADER_WORKERS` and `FAILOVER_WORKERS` hold
 /// leases that they cannot release.
@@ -22,16 +22,16 @@ const FOLLOWER_WORKERS: usize = 16;
 const FAILOVER_WORKERS: usize = 4;
 /// The request timeout of the `FAILOVER_WORKERS`. One attempt takes at most half of it.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(8);
-/// The time for which the leader is suspended.
-const PAUSE: Duration = Duration::from_secs(6);
+/// The time for which the leader is suspended. A long poll times out after 9 s.
+const PAUSE: Duration = Duration::from_secs(10);
 /// The longest allowed gap between grants, which is the same as when the leader is killed.
 const GAP_MAX: Duration = Duration::from_millis(2_500);
 /// The number of leases that are read concurrently.
 const CONCURRENT_READS: usize = 16;
 
 #[tokio::test]
-async fn timed_a_paused_leader_makes_no_stale_grants() {
-    let _machine = MachineLock::alone();
+async fn a_paused_leader_makes_no_stale_grants() {
+    simulate!();
     let cluster = Cluster::formed(3).await;
     cluster.at(1).create("work", LIMITS.json()).await;
     let (leader, followers) = (cluster.leader().await, cluster.followers().await);
@@ -71,7 +71,7 @@ async fn timed_a_paused_leader_makes_no_stale_grants() {
         "pause: {} grants, gap {gap:.0?}, {failover_grants} grants to workers that failed over",
         history.grants.len()
     );
-    assert!(gap <= GAP_MAX, "no lease was granted for {gap:.0?}");
+    assert!(gap <= bound(GAP_MAX), "no lease was granted for {gap:.0?}");
     assert_ne!(failover_grants, 0, "the workers that know all nodes did not fail over");
     let history = history.merge(failover_history);
     history.assert_no_failures();

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -9,9 +10,8 @@ use tokio::net::TcpStream;
 use crate::cluster::Cluster;
 use crate::harness::{concurrency, eventually};
 use crate::load::{Limits, Load};
-use crate::machine_lock::MachineLock;
 
-const LIMITS: Limits = Limits { slots: 5, rate: 50, window: Duration::from_millis(50) };
+const LIMITS: Limits = Limits { slots: 5, rate: 10, window: Duration::from_millis(50) };
 const IDLE_CONNECTIONS: usize = 100;
 
 /// Opens a raw TCP connection to a node's peer port.
@@ -39,7 +39,7 @@ async fn send_until_closed(cluster: &Cluster, id: u64, bytes: &[u8]) -> usize {
 
 #[tokio::test]
 async fn garbage_at_the_peer_port_changes_nothing() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("work", LIMITS.json()).await;
     let load = Load::start(&cluster.urls([1, 2, 3]), "work", 8);
@@ -90,7 +90,7 @@ async fn garbage_at_the_peer_port_changes_nothing() {
 
 #[tokio::test]
 async fn a_node_of_another_cluster_cannot_connect() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut ours = Cluster::formed(3).await;
     let mut theirs = Cluster::formed(3).await;
     let (our_node, their_node) = (ours.follower().await, theirs.follower().await);

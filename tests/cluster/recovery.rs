@@ -4,11 +4,11 @@ use std::fs;
 use std::process::Output;
 
 use futures::future::join_all;
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success, stderr, stdout};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
-use crate::machine_lock::MachineLock;
 
 const TTL_MS: u64 = 600_000;
 
@@ -74,7 +74,7 @@ async fn assert_held(client: &Client, leases: &[ApiResponse]) {
 
 #[tokio::test]
 async fn a_cluster_is_restored_from_the_data_directory_of_its_last_node() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     // The backup has a key, which the restarted nodes would otherwise require.
     cluster.members.values_mut().for_each(|member| member.args.push("--auth=off".to_owned()));
@@ -153,7 +153,7 @@ async fn a_cluster_is_restored_from_the_data_directory_of_its_last_node() {
 
 #[tokio::test]
 async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1), ("ap", 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
@@ -225,7 +225,7 @@ async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
 
 #[tokio::test]
 async fn an_offline_backup_needs_a_region_without_resources_too() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1), ("ap", 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();

@@ -4,15 +4,15 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use crate::cluster::Cluster;
 use crate::harness::{Start, concurrency};
-use crate::machine_lock::MachineLock;
 
 #[tokio::test]
 async fn the_last_key_change_survives_a_crash_without_a_global_quorum() {
-    let _machine = MachineLock::shared();
+    simulate!();
     for revokes in [false, true] {
         let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
         let admin = cluster.start_with_keys().await;
@@ -49,7 +49,7 @@ fn count_private_files(path: &Path) -> usize {
 
 #[tokio::test]
 async fn only_the_owner_can_read_the_data_directory() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let start = Start::dev().after("umask 022");
     let data = start.test_dir().path().join("new");
     let mut node = start.data(&data).run().await;

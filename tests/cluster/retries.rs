@@ -1,13 +1,13 @@
 //! Retries of rejected cluster commands, in a cluster that requires API keys.
 
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use crate::cluster::{Cluster, assert_failure, assert_success};
-use crate::machine_lock::MachineLock;
 
 #[tokio::test]
 async fn a_rejected_replacement_can_be_retried_and_allows_no_unauthenticated_access() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     let key = cluster.start_with_keys().await;
     cluster.configure_node(4).args.push("--auth=on".to_owned());

@@ -3,17 +3,16 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::{bound, simulate};
 use rustix::process::Signal;
 
 use crate::cluster::{Cluster, assert_success};
 use crate::load::{Limits, Load, median};
-use crate::machine_lock::MachineLock;
 
 const LIMITS: Limits = Limits { slots: 10, rate: 50, window: Duration::from_millis(50) };
 const WORKERS: usize = 16;
 
-/// The longest allowed gap between grants. The design target is 200 ms, and this bound allows for a
-/// busy machine.
+/// The longest allowed gap between grants. The design target is 200 ms.
 const GAP_MAX: Duration = Duration::from_secs(1);
 
 /// Stops and restarts a node. Returns the times at which the stop began and the node had caught up.
@@ -41,8 +40,8 @@ async fn restart(cluster: &mut Cluster, id: u64) -> (Instant, Instant) {
 }
 
 #[tokio::test]
-async fn timed_a_rolling_restart_fails_no_request() {
-    let _machine = MachineLock::alone();
+async fn a_rolling_restart_fails_no_request() {
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("work", LIMITS.json()).await;
     let load = Load::start(&cluster.urls([1, 2, 3]), "work", WORKERS);
@@ -68,13 +67,13 @@ async fn timed_a_rolling_restart_fails_no_request() {
 
     history.assert_no_failures();
     history.assert_within_limits(LIMITS);
-    assert!(gaps.iter().all(|gap| *gap <= GAP_MAX), "a gap is over {GAP_MAX:?}: {gaps:?}");
+    assert!(gaps.iter().all(|gap| *gap <= bound(GAP_MAX)), "a gap is over {GAP_MAX:?}: {gaps:?}");
     cluster.assert_converged(&[1, 2, 3]).await;
 }
 
 #[tokio::test]
 async fn a_leader_exits_cleanly_on_sigint() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     cluster.node(leader).signal(Signal::INT);

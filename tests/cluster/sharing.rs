@@ -2,12 +2,12 @@
 
 use std::fs;
 
+use ratequeue_test_clock::simulate;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_success};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, rate, run};
-use crate::machine_lock::MachineLock;
 use crate::regions::{EU, US, local_regions};
 
 const LONG_MS: u64 = 600_000;
@@ -69,7 +69,7 @@ async fn next_holders(client: &Client, resource: &str, count: usize) -> Vec<u64>
 
 #[tokio::test]
 async fn lanes_keep_their_order_when_the_leader_is_killed() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let client = cluster.at(follower).clone();
@@ -89,7 +89,7 @@ async fn lanes_keep_their_order_when_the_leader_is_killed() {
 
 #[tokio::test]
 async fn templates_and_pools_work_from_every_region() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let (eu, us) = (cluster.at(1), cluster.at(2));
     let users = json!({"match": "user:*", "placement": US, "limits": concurrency(1)});
@@ -152,7 +152,7 @@ async fn restore_everything(cluster: &mut Cluster) {
 
 #[tokio::test]
 async fn a_restore_keeps_lanes_instances_calendar_usage_and_pools() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let client = cluster.at(1).clone();
     let placements = [EU, US, GLOBAL];

@@ -8,6 +8,7 @@ use futures::future::join_all;
 use ratequeue_api::caps::BATCH_ITEMS_MAX;
 use ratequeue_api::header::DEADLINE;
 use ratequeue_raft::caps::COMMANDS_WAITING_MAX;
+use ratequeue_test_clock::{bound, simulate};
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -16,7 +17,6 @@ use crate::cluster::{Cluster, GLOBAL, REGION, assert_success, stdout};
 use crate::harness::{
     ApiResponse, Client, Start, TestDir, concurrency, eventually, run, sleep_until,
 };
-use crate::machine_lock::MachineLock;
 
 /// Syncs block while a file of this name exists in the test's directory.
 const STALL_FILE: &str = "stalled";
@@ -38,7 +38,7 @@ async fn acquire(node: &Client, key: &str) -> ApiResponse {
 
 #[tokio::test]
 async fn a_written_command_has_an_unknown_outcome_and_an_unwritten_one_has_no_effect() {
-    let _machine = MachineLock::shared();
+    simulate!();
     // With a peer, the node uses a cluster's timeouts, but its region depends only on its own disk.
     let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
     cluster.node_mut(1).env = disk_fault_env(cluster.test_dir());
@@ -64,7 +64,7 @@ async fn a_written_command_has_an_unknown_outcome_and_an_unwritten_one_has_no_ef
 
 #[tokio::test]
 async fn a_hung_disk_gets_503_before_the_deadline_also_in_place_of_a_429() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
     cluster.node_mut(1).env = disk_fault_env(cluster.test_dir());
     let admin = cluster.start_with_keys().await;
@@ -86,7 +86,7 @@ async fn a_hung_disk_gets_503_before_the_deadline_also_in_place_of_a_429() {
     for node in &nodes {
         let sent = Instant::now();
         node.acquire_with("r", "first", deadline, json!({})).await.is(503);
-        assert!(sent.elapsed() < Duration::from_secs(3), "{:?}", sent.elapsed());
+        assert!(sent.elapsed() < bound(Duration::from_secs(3)), "{:?}", sent.elapsed());
         let acquires =
             ["a", "b", "c", "d"].map(|key| node.acquire_with("r", key, deadline, json!({})));
         join_all(acquires).await.iter().for_each(|response| _ = response.is(503));
@@ -99,7 +99,7 @@ async fn a_hung_disk_gets_503_before_the_deadline_also_in_place_of_a_429() {
 
 #[tokio::test]
 async fn a_slow_disk_gets_no_503_at_the_deadline_in_any_region() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
     cluster.node_mut(1).env = disk_fault_env(cluster.test_dir());
     cluster.start().await;
@@ -117,7 +117,7 @@ async fn a_slow_disk_gets_no_503_at_the_deadline_in_any_region() {
 
 #[tokio::test]
 async fn a_silent_region_gets_503_and_its_waiters_poll_again_once_it_returns() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);
     cluster.start().await;
     cluster.init().await;
@@ -131,7 +131,7 @@ async fn a_silent_region_gets_503_and_its_waiters_poll_again_once_it_returns() {
     cluster.node(2).suspend();
     let sent = Instant::now();
     poll().await.is(503);
-    assert!(sent.elapsed() < Duration::from_secs(4), "{:?}", sent.elapsed());
+    assert!(sent.elapsed() < bound(Duration::from_secs(4)), "{:?}", sent.elapsed());
     cluster.node(2).signal(Signal::CONT);
     eventually("a long poll succeeds", async || (poll().await.status == 202).then_some(())).await;
 }
@@ -139,7 +139,7 @@ async fn a_silent_region_gets_503_and_its_waiters_poll_again_once_it_returns() {
 /// Uses a single node, which lets requests wait long enough to fill the command queue.
 #[tokio::test]
 async fn a_full_command_queue_rejects_with_too_many_requests() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let start = Start::dev();
     let variables = disk_fault_env(start.test_dir());
     let start = variables.iter().fold(start, |start, (name, value)| start.env(name, value));
@@ -163,7 +163,7 @@ async fn a_full_command_queue_rejects_with_too_many_requests() {
 
 #[tokio::test]
 async fn slow_follower_disks_delay_requests_without_losing_the_quorum() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     let variables = disk_fault_env(cluster.test_dir());
     for id in [2, 3] {
@@ -198,7 +198,7 @@ async fn slow_follower_disks_delay_requests_without_losing_the_quorum() {
 
 #[tokio::test]
 async fn doctor_warns_about_a_follower_that_acknowledges_nothing() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     cluster.node_mut(3).env = disk_fault_env(cluster.test_dir());
     cluster.start().await;
@@ -247,7 +247,7 @@ async fn wait_for_readiness(node: &Client, status: u16) {
 
 #[tokio::test]
 async fn slow_disks_can_elect_a_leader() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (mut cluster, disks) = cluster_with_disks().await;
     disks.iter().for_each(|disk| drop(disk.file("slow", "300")));
     cluster.node_mut(1).kill().await;
@@ -256,7 +256,7 @@ async fn slow_disks_can_elect_a_leader() {
 
 #[tokio::test]
 async fn a_transfer_to_a_slow_disk_takes_one_term() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (cluster, disks) = cluster_with_disks().await;
     let load = join_all([1, 2, 3, 1, 2, 3].map(async |id| {
         loop {
@@ -291,7 +291,7 @@ async fn a_transfer_to_a_slow_disk_takes_one_term() {
 
 #[tokio::test]
 async fn a_faster_voter_does_not_depose_the_target_of_a_transfer() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (cluster, disks) = cluster_with_disks().await;
     // The group is idle, so no node knows beforehand that the election takes over a second.
     disks[1].file("slow", "400");
@@ -302,7 +302,7 @@ async fn a_faster_voter_does_not_depose_the_target_of_a_transfer() {
 
 #[tokio::test]
 async fn a_leader_with_a_hung_disk_steps_aside_and_recovers_with_its_disk() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (cluster, disks) = cluster_with_disks().await;
     let stall = disks[0].file(STALL_FILE, "");
     wait_for_grant(cluster.at(2)).await;
@@ -328,7 +328,7 @@ async fn a_leader_with_a_hung_disk_steps_aside_and_recovers_with_its_disk() {
 
 #[tokio::test]
 async fn a_follower_with_a_hung_disk_records_a_gap_instead_of_zeros() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (cluster, disks) = cluster_with_disks().await;
     let last_seconds = async |id, count| -> Vec<bool> {
         let stats = cluster.at(id).get("/v1/stats?range=1m&resource=r").await;
@@ -355,7 +355,7 @@ async fn a_follower_with_a_hung_disk_records_a_gap_instead_of_zeros() {
 
 #[tokio::test]
 async fn nodes_stay_ready_when_all_disks_hang_and_one_can_still_be_stopped() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (mut cluster, disks) = cluster_with_disks().await;
     cluster.assert_converged(&[1, 2, 3]).await;
     let follower = cluster.follower().await;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use ratequeue_test_clock::simulate;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success, stdout};
 use crate::harness::{eventually, run};
-use crate::machine_lock::MachineLock;
 
 /// Splits each line of the output into cells.
 fn rows_of(table: &str) -> Vec<Vec<&str>> {
@@ -45,7 +45,7 @@ async fn assert_groups_and_nodes(cluster: &Cluster, table: &str) {
 
 #[tokio::test]
 async fn status_shows_every_node_and_fails_when_one_is_down() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     let table = assert_success(&cluster.cli(&["status"]).await);
@@ -109,7 +109,7 @@ async fn status_shows_every_node_and_fails_when_one_is_down() {
 
 #[tokio::test]
 async fn doctor_reports_a_lost_node() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     let file = cluster.file.to_str().unwrap().to_owned();
     let doctor = ["doctor", "--cluster", &file];
@@ -134,7 +134,7 @@ async fn doctor_reports_a_lost_node() {
 /// Such a leader keeps sending heartbeats, with pauses, so the test takes several samples.
 #[tokio::test]
 async fn no_node_names_a_leader_that_has_lost_its_majority() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(5).await;
     for group in [REGION, GLOBAL] {
         assert_success(&cluster.cli(&["transfer-leader", "--group", group, "--to", "1"]).await);

@@ -9,20 +9,20 @@ use futures::future::BoxFuture;
 use ratequeue_api::AcquireRequest;
 use ratequeue_api::client::{Client, Report};
 use ratequeue_link::{CallRefused, Channel, Link, LinkOptions, Service};
+use ratequeue_test_clock::simulate;
 use ratequeue_tls::issue::{Authority, Issued, authority};
 use ratequeue_tls::{Certificates, Clients, Files, PortTls};
 use serde_json::json;
 
 use crate::cluster::{Cluster, assert_failure, assert_success};
 use crate::harness::{TestDir, concurrency, eventually, run};
-use crate::machine_lock::MachineLock;
 use crate::member::Member;
 
 const VALIDITY_DAYS: u32 = 2;
 
 #[tokio::test]
 async fn a_tls_cluster_bootstraps_and_survives_the_loss_of_its_leader() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     let certs = cluster.create_certificates().await;
     cluster.members.values_mut().for_each(|member| member.enable_tls(&certs));
@@ -48,7 +48,7 @@ async fn a_tls_cluster_bootstraps_and_survives_the_loss_of_its_leader() {
 
 #[tokio::test]
 async fn three_nodes_share_one_certificate_in_the_layout_of_a_kubernetes_secret() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     let certs = cluster.create_certificates().await;
     let (file, dir) = (cluster.file.to_str().unwrap(), certs.to_str().unwrap());
@@ -80,7 +80,7 @@ async fn three_nodes_share_one_certificate_in_the_layout_of_a_kubernetes_secret(
 
 #[tokio::test]
 async fn automatic_bootstrap_trusts_the_peer_ca_if_it_signed_the_http_certificate() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     let certs = cluster.create_certificates().await;
     for member in cluster.members.values_mut() {
@@ -104,7 +104,7 @@ async fn automatic_bootstrap_trusts_the_peer_ca_if_it_signed_the_http_certificat
 
 #[tokio::test]
 async fn automatic_bootstrap_suggests_ratequeue_ca_if_it_cannot_verify_the_http_certificate() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let (mut cluster, mut other) = (Cluster::configured(2), Cluster::configured(1));
     let (certs, foreign) = (cluster.create_certificates().await, other.create_certificates().await);
     let member = cluster.node_mut(1);
@@ -245,7 +245,7 @@ impl Worker {
 
 #[tokio::test]
 async fn a_running_cluster_switches_to_tls_node_by_node() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("r", concurrency(1)).await;
     let worker = Worker::start(cluster.client());
@@ -289,7 +289,7 @@ async fn a_running_cluster_switches_to_tls_node_by_node() {
 
 #[tokio::test]
 async fn nodes_and_commands_need_no_system_ca_store() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(3);
     let certs = cluster.create_certificates().await;
     let no_store = [("SSL_CERT_FILE", "/dev/null"), ("SSL_CERT_DIR", "/nonexistent")];

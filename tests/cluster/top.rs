@@ -4,11 +4,9 @@ use serde_json::json;
 
 use crate::cluster::Cluster;
 use crate::harness::{Terminal, concurrency, program_in_session};
-use crate::machine_lock::MachineLock;
 
 #[tokio::test]
 async fn top_fails_over_when_its_only_configured_node_dies() {
-    let _machine = MachineLock::shared();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("r", concurrency(1)).await;
     cluster.at(1).granted("r", json!({"ttl_ms": 600_000})).await;

@@ -12,11 +12,9 @@ use tokio::process::{Child, Command};
 
 use crate::cluster::{Cluster, assert_failure};
 use crate::harness::{Client, TestDir, concurrency, eventually, run};
-use crate::machine_lock::MachineLock;
 
 #[tokio::test]
 async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
-    let _machine = MachineLock::shared();
     let cluster = Cluster::configured(3);
     let data = cluster.test_dir().path().join("up");
     let mut up = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
@@ -37,7 +35,6 @@ async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
 
 #[tokio::test]
 async fn up_restarts_a_cluster_that_has_a_key() {
-    let _machine = MachineLock::shared();
     let cluster = Cluster::configured(1);
     let data = cluster.test_dir().path().join("up");
     let mut up = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
@@ -85,7 +82,6 @@ async fn stop(command: Child, signal: Signal, nodes: &[Pid]) {
 
 #[tokio::test]
 async fn the_demo_spends_in_every_placement_and_leaves_nothing_even_with_a_frozen_region() {
-    let _machine = MachineLock::shared();
     let temp_dir = TestDir::new();
     let mut demo = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
     demo.args(["cluster", "demo", "--http", "127.0.0.1:0"]).env("TMPDIR", temp_dir.path());
@@ -136,7 +132,6 @@ async fn the_demo_names_the_port_that_is_taken() {
 
 #[tokio::test]
 async fn killing_up_stops_its_nodes() {
-    let _machine = MachineLock::shared();
     let cluster = Cluster::configured(3);
     let data = cluster.test_dir().path().join("up");
     let mut up = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
@@ -160,7 +155,6 @@ async fn killing_up_stops_its_nodes() {
 
 #[tokio::test]
 async fn up_names_the_port_that_is_taken_and_starts_nothing() {
-    let _machine = MachineLock::shared();
     let cluster = Cluster::configured(3);
     let data = cluster.test_dir().path().join("up");
     let (file, data) = (cluster.file.to_str().unwrap(), data.to_str().unwrap());
@@ -198,7 +192,6 @@ fn pid_of(data: &Path) -> Pid {
 
 #[tokio::test]
 async fn up_suggests_another_directory_when_its_own_belongs_to_another_cluster() {
-    let _machine = MachineLock::shared();
     let mut earlier = Cluster::formed(1).await;
     earlier.node_mut(1).stop().await;
     let cluster = Cluster::configured(3);

@@ -1,10 +1,10 @@
 //! The global voters of a region with five nodes.
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_success, stdout};
 use crate::harness::run;
-use crate::machine_lock::MachineLock;
 
 /// Returns the voters of the global group.
 pub async fn voters(cluster: &Cluster) -> Value {
@@ -20,7 +20,7 @@ pub async fn advises_rebalance(cluster: &Cluster) -> bool {
 
 #[tokio::test]
 async fn five_nodes_survive_the_loss_of_two() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(5).await;
     assert_eq!(voters(&cluster).await, json!([1, 2, 3, 4, 5]));
     for id in [1, 2] {
@@ -36,7 +36,7 @@ async fn five_nodes_survive_the_loss_of_two() {
 
 #[tokio::test]
 async fn rebalance_adds_global_voters_and_new_regions_take_over_their_votes() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured(5);
     cluster.global = "[global]\nround_trip_ms = 0\nvoters_per_region = 3\n".to_owned();
     cluster.write();

@@ -26,7 +26,7 @@ fn files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 #[tokio::test]
-async fn a_stopped_node_starts_with_all_its_state_after_any_flipped_bit() {
+async fn slow_a_stopped_node_starts_with_all_its_state_after_any_flipped_bit() {
     let flips = std::env::var("RATEQUEUE_BIT_FLIPS").map_or(36, |text| text.parse().unwrap());
     let mut node = Node::start().await;
     let backup = node.test_dir().path().join("backup");

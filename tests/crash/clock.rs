@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 
 use crate::harness::billing::stable_day;
 use crate::harness::{ApiResponse, Client, Node, Start, eventually, sleep_until};
+use ratequeue_test_clock::{bound, simulate};
 use serde_json::json;
 
 /// The lease TTL and the rate window.
 const PERIOD: Duration = Duration::from_secs(4);
-/// The delay that is tolerated on a busy machine.
-const TOLERANCE: Duration = Duration::from_secs(20);
+/// The most by which a wait may end late.
+const TOLERANCE: Duration = Duration::from_secs(1);
 const HOUR_S: i64 = 3600;
 
 /// Returns the path of libfaketime, preferring its thread-safe variant.
@@ -172,8 +173,12 @@ async fn assert_jumps_have_no_effect(jumps: [i64; 2]) {
     for task in rate_waiters {
         let (granted, at) = task.await.unwrap();
         assert!(at - start >= PERIOD, "a rate limit refilled early: {:?}", at - start);
-        assert!(at - start < PERIOD + TOLERANCE, "a rate limit refilled late: {:?}", at - start);
-        assert!(duration_field(&granted, "waited_ms") < PERIOD + TOLERANCE);
+        assert!(
+            at - start < bound(PERIOD + TOLERANCE),
+            "a rate limit refilled late: {:?}",
+            at - start
+        );
+        assert!(duration_field(&granted, "waited_ms") < bound(PERIOD + TOLERANCE));
     }
     short_waiter.await.unwrap().problem(429, "wait-timeout");
     assert!(start.elapsed() >= PERIOD);
@@ -182,7 +187,7 @@ async fn assert_jumps_have_no_effect(jumps: [i64; 2]) {
         (client.get(&path).await.str("state") == "expired").then_some(())
     })
     .await;
-    assert!(start.elapsed() < PERIOD + TOLERANCE);
+    assert!(start.elapsed() < bound(PERIOD + TOLERANCE));
     sleep_until(start + PERIOD).await;
     assert_eq!(client.lease(&long_lease.id()).await.str("state"), "held");
     // The long lease has lost less than a minute of its TTL.
@@ -191,18 +196,21 @@ async fn assert_jumps_have_no_effect(jumps: [i64; 2]) {
 }
 
 #[tokio::test]
-async fn a_forward_jump_of_the_wall_clock_has_no_effect() {
+async fn slow_a_forward_jump_of_the_wall_clock_has_no_effect() {
+    simulate!();
     assert_jumps_have_no_effect([HOUR_S, 2 * HOUR_S]).await;
 }
 
 #[tokio::test]
-async fn a_backward_jump_of_the_wall_clock_has_no_effect() {
+async fn slow_a_backward_jump_of_the_wall_clock_has_no_effect() {
+    simulate!();
     assert_jumps_have_no_effect([-HOUR_S, -2 * HOUR_S]).await;
 }
 
 /// The wall clock jumps while the node is down.
 #[tokio::test]
-async fn a_restart_after_a_clock_jump_expires_nothing() {
+async fn slow_a_restart_after_a_clock_jump_expires_nothing() {
+    simulate!();
     let mut shifted = ShiftedNode::start().await;
     let client = shifted.node.client.clone();
     create_resources(&client).await;
@@ -223,7 +231,8 @@ async fn a_restart_after_a_clock_jump_expires_nothing() {
 }
 
 #[tokio::test]
-async fn monthly_spend_returns_after_a_start_with_a_wrong_clock() {
+async fn slow_monthly_spend_returns_after_a_start_with_a_wrong_clock() {
+    simulate!();
     stable_day().await;
     let mut shifted = ShiftedNode::start().await;
     let client = shifted.node.client.clone();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::harness::{ApiResponse, Client, Node, concurrency, eventually, sleep_until};
+use ratequeue_test_clock::simulate;
 use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -149,7 +150,7 @@ async fn wait_until_finished(
 }
 
 #[tokio::test]
-async fn two_hundred_clients_are_granted_in_order_across_crashes() {
+async fn slow_two_hundred_clients_are_granted_in_order_across_crashes() {
     let mut node = node_with_slots(u64::try_from(SLOTS).unwrap()).await;
     let gate = Gate::default();
     // Block all releases until every client has joined the queue.
@@ -216,7 +217,7 @@ fn check_overlap(records: &[LeaseRecord]) {
 }
 
 #[tokio::test]
-async fn a_crash_keeps_leases_the_queue_and_idempotency_keys() {
+async fn slow_a_crash_keeps_leases_the_queue_and_idempotency_keys() {
     let mut node = node_with_slots(2).await;
     let client = node.client.clone();
     let acquire_with_key = |key: String| {
@@ -255,7 +256,7 @@ async fn a_crash_keeps_leases_the_queue_and_idempotency_keys() {
 }
 
 #[tokio::test]
-async fn resources_and_idempotency_records_survive_a_crash() {
+async fn slow_resources_and_idempotency_records_survive_a_crash() {
     let mut node = node_with_slots(2).await;
     let client = node.client.clone();
     let limits = json!({"limits": {"tpm": {"kind": "rate", "quota": 100, "window_ms": 3_600_000}}});
@@ -310,7 +311,8 @@ async fn resources_and_idempotency_records_survive_a_crash() {
 }
 
 #[tokio::test]
-async fn log_index_and_fencing_tokens_keep_rising() {
+async fn slow_log_index_and_fencing_tokens_keep_rising() {
+    simulate!();
     let mut node = node_with_slots(100).await;
     let client = node.client.clone();
     let (mut index, mut token) = (0, 0);
@@ -346,7 +348,7 @@ async fn log_index_and_fencing_tokens_keep_rising() {
 }
 
 #[tokio::test]
-async fn a_clean_stop_ends_long_polls_and_keeps_the_queue() {
+async fn slow_a_clean_stop_ends_long_polls_and_keeps_the_queue() {
     for signal in [Signal::TERM, Signal::INT] {
         let mut node = node_with_slots(1).await;
         let client = node.client.clone();
@@ -403,7 +405,7 @@ async fn a_clean_stop_ends_long_polls_and_keeps_the_queue() {
 /// A client whose request is interrupted by a crash either receives its lease or finds it by
 /// retrying.
 #[tokio::test]
-async fn no_acknowledged_lease_is_lost_or_duplicated() {
+async fn slow_no_acknowledged_lease_is_lost_or_duplicated() {
     let mut node = node_with_slots(1_000_000).await;
     let acknowledged = Arc::new(parking_lot::Mutex::new(Vec::new()));
     for round in 0..3 {

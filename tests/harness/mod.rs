@@ -13,6 +13,7 @@ mod node;
 mod openapi;
 mod proxy;
 mod secrets;
+mod signals;
 mod slowdown;
 mod terminal;
 mod wait;
@@ -22,10 +23,11 @@ pub use http::{ApiResponse, Client, LEVEL, bare_client, concurrency, rate};
 pub use in_process::InProcessNode;
 pub use node::{
     Node, Start, TestDir, program_at_terminal, program_in_session, ratequeue_command, run, run_in,
-    suspend, url_in,
+    url_in,
 };
 pub use proxy::{Cut, Proxy};
 pub use secrets::{assert_no_api_key, key_in};
+pub use signals::{signal, suspend};
 pub use slowdown::slowdown;
 pub use terminal::Terminal;
 pub use wait::{eventually, sleep_until};

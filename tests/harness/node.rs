@@ -7,7 +7,7 @@ use std::process::{ExitStatus, Output, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
@@ -267,12 +267,11 @@ impl Node {
     }
 
     pub fn signal(&self, signal: Signal) {
-        let pid = Pid::from_raw(i32::try_from(self.pid()).unwrap()).unwrap();
-        kill_process(pid, signal).unwrap();
+        super::signal(&self.child, signal);
     }
 
     pub fn suspend(&self) {
-        suspend(Pid::from_raw(i32::try_from(self.pid()).unwrap()).unwrap());
+        super::suspend(&self.child);
     }
 
     /// Sends SIGKILL and waits for the process to exit.
@@ -331,12 +330,4 @@ impl Drop for Node {
             eprintln!("--- stderr of the node ---\n{}--- end ---", self.stderr());
         }
     }
-}
-
-/// Suspends a child process with its connections open, like a node that hangs. Waits until it has
-/// stopped, because its other threads keep running until the first one handles the signal.
-pub fn suspend(pid: Pid) {
-    kill_process(pid, Signal::STOP).unwrap();
-    let stopped = waitpid(Some(pid), WaitOptions::UNTRACED).unwrap();
-    assert!(stopped.is_some_and(|(_, status)| status.stopped()), "process {pid:?} did not stop");
 }

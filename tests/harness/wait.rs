@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 /// The deadline for something that should happen immediately.
 const DEADLINE: Duration = Duration::from_secs(30);
-/// The interval between polls.
+/// The shortest interval between polls. It grows with the wait, because a poll may start a process.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Polls until `poll` returns a value. `what` describes the condition in the failure message.
@@ -22,7 +22,7 @@ where
                 return value;
             }
             assert!(start.elapsed() < DEADLINE, "{caller}: waited {DEADLINE:?} for this: {what}");
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL.max(start.elapsed() / 16)).await;
         }
     }
 }

@@ -6,6 +6,7 @@ use std::os::unix::fs::{FileTypeExt, symlink};
 use std::path::Path;
 use std::process::Output;
 
+use ratequeue_test_clock::simulate;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::json;
 
@@ -344,6 +345,7 @@ async fn an_offline_backup_rejects_directories_of_different_clusters() {
 /// much of it was used after the backup, so it writes the block off: it charges all of it.
 #[tokio::test]
 async fn a_restored_block_stays_reserved_until_it_is_written_off() {
+    simulate!();
     let node = Node::start().await;
     node.client.create_fast("r", large_limits()).await;
     let fast_lease = node

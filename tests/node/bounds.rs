@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::harness::{Client, Node, Start, concurrency, eventually};
 use futures::future::join_all;
+use ratequeue_test_clock::simulate;
 use reqwest::Method;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
 use serde_json::json;
@@ -83,6 +84,7 @@ async fn idle_and_unread_connections_do_not_lock_out_new_clients() {
 
 #[tokio::test]
 async fn slow_a_connection_with_an_unread_response_is_closed() {
+    simulate!();
     let node = start_node_after("true").await;
     let before = node.open_files();
     let connections =

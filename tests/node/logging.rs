@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use ratequeue_test_clock::simulate;
 use rustix::fs::{Mode, OFlags};
 use serde_json::json;
 
@@ -37,6 +38,7 @@ impl Pipe {
 
 #[tokio::test]
 async fn a_node_serves_and_stops_while_its_log_is_blocked_and_keeps_its_audit_records() {
+    simulate!();
     let (pipe, mut node) = Pipe::with_node().await;
     pipe.fill();
     let sent = Instant::now();

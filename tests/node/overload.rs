@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use ratequeue_api::header::DEADLINE;
+use ratequeue_test_clock::{bound, simulate};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -57,6 +58,7 @@ impl Surge {
 
 #[tokio::test]
 async fn slow_a_surge_is_shed_in_its_own_lane_and_reported_until_it_ends() {
+    simulate!();
     let node = slow_node().await;
     let (client, surge) = (&node.client, Surge::default());
     client.create("r", rate(1_000_000, 3_600_000)).await;
@@ -109,6 +111,7 @@ fn requests_read(node: &Node) -> u64 {
 
 #[tokio::test]
 async fn slow_the_acquires_of_clients_that_have_gone_are_not_read() {
+    simulate!();
     let node = slow_node().await;
     node.client.create("r", rate(1_000_000, 3_600_000)).await;
     let request = b"POST /v1/resources/r/acquire HTTP/1.1\r\nHost: localhost\r\n\r\n";
@@ -128,6 +131,7 @@ async fn slow_the_acquires_of_clients_that_have_gone_are_not_read() {
 
 #[tokio::test]
 async fn slow_of_the_other_requests_of_clients_that_have_gone_only_releases_are_read() {
+    simulate!();
     let node = slow_node().await;
     node.client.create("r", rate(1_000_000, 3_600_000)).await;
     let lease = node.client.granted("r", json!({"ttl_ms": 600_000})).await.id();
@@ -147,8 +151,8 @@ async fn slow_of_the_other_requests_of_clients_that_have_gone_only_releases_are_
 }
 
 #[tokio::test]
-async fn timed_every_acquire_of_a_surge_is_answered_by_its_deadline_and_a_rejection_has_no_effect()
-{
+async fn every_acquire_of_a_surge_is_answered_by_its_deadline_and_a_rejection_has_no_effect() {
+    simulate!();
     let node = slow_node().await;
     node.client.create("r", rate(1_000_000, 3_600_000)).await;
     // Four times the capacity for 3 s. Reading them all would take 12 s.
@@ -168,7 +172,7 @@ async fn timed_every_acquire_of_a_surge_is_answered_by_its_deadline_and_a_reject
     let granted = calls.iter().filter(|(is_granted, _)| *is_granted).count();
     assert!((100..600).contains(&granted), "{granted} were granted");
     let slowest = calls.iter().map(|(_, took)| *took).max().unwrap();
-    assert!(slowest < Duration::from_secs(4), "one took {slowest:?}");
+    assert!(slowest < bound(Duration::from_secs(4)), "one took {slowest:?}");
     let usage = node.client.get("/v1/resources/r/usage").await;
     assert_eq!(usage.body["limits"]["tpm"]["used"], granted);
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use ratequeue_test_clock::simulate;
 use reqwest::Method;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -126,6 +127,7 @@ async fn an_api_key_is_in_no_log_metric_file_or_error() {
 
 #[tokio::test]
 async fn forbidden_requests_cannot_flood_the_audit_log() {
+    simulate!();
     let start = Start::with(&["dev", "--auth=on"]);
     let (mut node, url, key) = start_with_admin_key(&start).await;
     let admin = Client::new(url).with_key(&key);

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use crate::harness::{
     Client, Node, Start, Terminal, TestDir, concurrency, eventually, program_in_session,
-    ratequeue_command, url_in,
+    ratequeue_command, signal, url_in,
 };
 use reqwest::Method;
 use rustix::fs::{CWD, Mode, mkfifoat};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
@@ -18,11 +18,6 @@ use tokio::time::timeout;
 
 /// The deadline for an operation that should not block.
 const DEADLINE: Duration = Duration::from_secs(10);
-
-fn signal(child: &Child, signal: Signal) {
-    kill_process(Pid::from_raw(i32::try_from(child.id().unwrap()).unwrap()).unwrap(), signal)
-        .unwrap();
-}
 
 /// A node that is blocked while opening its data directory. Its identity file is replaced by a
 /// named pipe, so it continues only when the test writes the identity to the pipe.

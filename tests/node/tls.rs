@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use ratequeue_test_clock::simulate;
 use ratequeue_tls::issue::{Authority, Place};
 use reqwest::Method;
 use serde_json::json;
@@ -43,6 +44,7 @@ async fn start_tls_node(certs: &Path) -> Node {
 
 #[tokio::test]
 async fn reloaded_certificates_apply_to_new_connections() {
+    simulate!();
     let dir = TestDir::new();
     let certs = create_certificates(&dir, false).await;
     let node = start_tls_node(&certs).await;
@@ -93,6 +95,7 @@ async fn bench_uses_tls_and_verifies_the_certificate() {
 
 #[tokio::test]
 async fn stalled_handshakes_do_not_lock_out_other_clients() {
+    simulate!();
     let dir = TestDir::new();
     let certs = create_certificates(&dir, false).await;
     let node = Start::dev().certs(&certs).after("ulimit -n 256").run().await;
@@ -126,6 +129,7 @@ async fn stalled_handshakes_do_not_lock_out_other_clients() {
 
 #[tokio::test]
 async fn an_expired_certificate_is_reported_to_clients_and_in_the_log() {
+    simulate!();
     let dir = TestDir::new();
     let certs = create_certificates(&dir, false).await;
     let read = |name: &str| std::fs::read_to_string(certs.join(name)).unwrap();

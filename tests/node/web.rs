@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::http::{Method, Request};
 use bytes::Bytes;
 use h2::client::SendRequest;
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -212,6 +213,7 @@ async fn the_audit_log_shows_the_client_behind_a_trusted_proxy_only() {
 
 #[tokio::test]
 async fn slow_an_idle_http_2_connection_is_closed() {
+    simulate!();
     let node = Start::dev().run().await;
     let host = node.client.address();
     let stream = TcpStream::connect(&host).await.unwrap();

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use ratequeue_api::caps::OPEN_QUOTA;
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::setup::{Setup, USAGE, assert_rejected, per_minute};
@@ -48,6 +49,7 @@ async fn a_success_without_usage_or_headers_raises_an_open_quota() {
 
 #[tokio::test]
 async fn an_exhausted_quota_blocks_only_until_its_reset() {
+    simulate!();
     let setup = Setup::start(&["--provider", "github"]).await;
     // The date is 1,700,000,000 in Unix time, so the quota resets 2 s later.
     let headers = "date: Tue, 14 Nov 2023 22:13:20 GMT\r\nx-ratelimit-reset: 1700000002\r\n\
@@ -69,6 +71,7 @@ async fn an_openai_request_is_charged_only_its_prompt() {
 
 #[tokio::test]
 async fn the_local_fallback_enforces_a_share_of_the_providers_quota_for_an_open_quota() {
+    simulate!();
     let mut setup = start_with_open_quotas(&["--on-unavailable", "local=0.5", "--wait", "0"]).await;
     let headers = "x-ratelimit-limit-requests: 4\r\nx-ratelimit-remaining-requests: 3\r\n";
     setup.load_of("m", setup.proxy.chat(), headers, USAGE).await;
@@ -83,6 +86,7 @@ async fn the_local_fallback_enforces_a_share_of_the_providers_quota_for_an_open_
 
 #[tokio::test]
 async fn the_local_fallback_rejects_requests_while_every_quota_is_unknown() {
+    simulate!();
     let mut setup = start_with_open_quotas(&["--on-unavailable", "local=0.5"]).await;
     setup.load_of("m", setup.proxy.chat(), "", USAGE).await;
     setup.node.kill().await;

@@ -3,6 +3,7 @@
 //! Spend is in millionths of the currency. A token costs 2.5 as input, 10 as output, and 1.25 if it
 //! is read from the cache. So `USAGE`, with 12 tokens of input and 30 of output, costs 330.
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::setup::{
@@ -217,6 +218,7 @@ async fn a_request_that_is_cancelled_before_it_is_sent_costs_nothing() {
 
 #[tokio::test]
 async fn slow_a_shutdown_during_an_outage_logs_the_lost_report() {
+    simulate!();
     let mut setup = start_with_budget(1_000_000, &["--lane", "acme"]).await;
     let response = send(setup.proxy.chat());
     let (_, peer) = setup.upstream.next().await;

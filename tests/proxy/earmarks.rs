@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::budgets::{spent, start_with_budget};
@@ -19,6 +20,7 @@ async fn start(quota: u64, flags: &[&str]) -> Setup {
 
 #[tokio::test]
 async fn a_request_waits_while_the_rest_of_its_budget_is_earmarked() {
+    simulate!();
     let setup = start(5_000, &[]).await;
     let first = send(setup.proxy.chat());
     let (_, peer) = setup.upstream.next().await;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join_all};
+use ratequeue_test_clock::{bound, simulate};
 use serde_json::{Value, json};
 
 use super::setup::{ProxyProcess, Setup, USAGE, Upstream, assert_rejected, send};
@@ -56,6 +57,7 @@ async fn play(case: Value) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_follows_the_shared_outage_rule() {
+    simulate!();
     // The proxy has a fixed retry timeout, and generates all keys.
     let is_playable = |case: &Value| case["retry_timeout_ms"].is_null() && case["key"].is_null();
     let cases: Vec<_> = cases().into_iter().filter(is_playable).collect();
@@ -65,6 +67,7 @@ async fn slow_follows_the_shared_outage_rule() {
 
 #[tokio::test]
 async fn slow_the_request_limit_of_the_key_is_no_outage() {
+    simulate!();
     let (node, upstream) = (InProcessNode::with_keys().await, Upstream::start().await);
     node.client.create("r", concurrency(100)).await;
     let body = json!({"name": "proxy", "scopes": [{"action": "acquire"}], "requests_per_s": 1});
@@ -85,6 +88,7 @@ async fn slow_the_request_limit_of_the_key_is_no_outage() {
 
 #[tokio::test]
 async fn slow_an_outage_reaches_all_waiters_promptly() {
+    simulate!();
     let setup = Setup::start(&["--on-unavailable", "allow"]).await;
     let _holder = setup.stream("").await;
     let waiters: Vec<_> = (0..100).map(|_| send(setup.proxy.chat())).collect();
@@ -95,11 +99,12 @@ async fn slow_an_outage_reaches_all_waiters_promptly() {
     let began = Instant::now();
     assert!(join_all(waiters).await.into_iter().all(|it| it.unwrap().status() == 200));
     // Most waiters would need 7 or 8 s to notice the outage themselves.
-    assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
+    assert!(began.elapsed() < bound(Duration::from_secs(6)), "{:?}", began.elapsed());
 }
 
 #[tokio::test]
 async fn a_request_with_unknown_limits_tries_the_nodes_in_an_outage_of_all() {
+    simulate!();
     let (node, upstream) = (Upstream::start().await, Upstream::start().await);
     let flags = ["--on-unavailable", "local=0.5"];
     let proxy = ProxyProcess::start(&node.url, &upstream.url, "{model}", &flags).await;

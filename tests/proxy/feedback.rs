@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::setup::{RESOURCE, Setup, USAGE, per_minute, send};
@@ -44,6 +45,7 @@ async fn an_overloaded_event_in_a_stream_pauses_the_resource() {
 
 #[tokio::test]
 async fn rejections_without_a_known_code_or_a_delay_pause_the_resource() {
+    simulate!();
     let stream = "content-type: text/event-stream\r\n";
     let failed = json!({"response": {"error": {"code": "rate_limit_exceeded"}}});
     for (status, headers, body) in [

@@ -3,6 +3,7 @@
 //! The default chat request has 10 tokens of input and `max_tokens` 500. Its first estimate is 210
 //! tokens, and the response `USAGE` reports 42.
 
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::setup::{
@@ -95,6 +96,7 @@ async fn a_client_that_disconnects_gives_up_its_position_or_its_lease() {
 
 #[tokio::test]
 async fn passes_upstream_failures_on_and_releases_their_leases() {
+    simulate!();
     let setup = Setup::start(&["--upstream-timeout", "2s"]).await;
     let response = setup.exchange(500, "", "the provider's text").await;
     assert_eq!(response.status(), 500);
@@ -223,6 +225,7 @@ async fn verifies_the_certificate_of_the_upstream() {
 /// after a wait as retryable, if the request comes from a provider's SDK (`x-stainless-lang`).
 #[tokio::test]
 async fn an_sdk_is_asked_to_retry_a_token_that_is_rejected_after_a_wait() {
+    simulate!();
     let setup = Setup::start(&[]).await;
     let request = || setup.proxy.chat().bearer_auth("token");
     let from_sdk = || request().header("x-stainless-lang", "python");

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::{bound, simulate};
+
 use super::setup::{DEAD_URL, ProxyProcess, Setup, USAGE, Upstream, assert_rejected, send};
 use crate::harness::run;
 
@@ -77,6 +79,7 @@ async fn a_stream_that_outlasts_the_drain_is_cut_and_released() {
 
 #[tokio::test]
 async fn the_allow_fallback_forwards_requests_while_the_node_is_down() {
+    simulate!();
     let mut setup = Setup::start(&["--on-unavailable", "allow"]).await;
     setup.node.kill().await;
     let _both_despite_one_slot = (setup.stream("").await, setup.stream("").await);
@@ -86,6 +89,7 @@ async fn the_allow_fallback_forwards_requests_while_the_node_is_down() {
 
 #[tokio::test]
 async fn the_fallback_applies_to_all_resources_while_no_node_responds() {
+    simulate!();
     let setup = Setup::start(&["--on-unavailable", "allow"]).await;
     setup.node.suspend();
     setup.exchange(200, "", USAGE).await;
@@ -93,12 +97,13 @@ async fn the_fallback_applies_to_all_resources_while_no_node_responds() {
     let began = Instant::now();
     let _other = send(setup.proxy.chat().body(r#"{"model": "other", "max_tokens": 500}"#));
     setup.upstream.next().await;
-    assert!(began.elapsed() < Duration::from_secs(1));
+    assert!(began.elapsed() < bound(Duration::from_secs(1)));
     setup.proxy.assert_logged_once("using the fallback").await;
 }
 
 #[tokio::test]
 async fn a_node_that_waits_for_a_lost_region_keeps_other_resources_limited() {
+    simulate!();
     let (node, upstream) = (Upstream::start().await, Upstream::start().await);
     let flags = ["--on-unavailable", "allow"];
     let proxy = ProxyProcess::start(&node.url, &upstream.url, "{model}", &flags).await;
@@ -125,6 +130,7 @@ async fn a_node_that_waits_for_a_lost_region_keeps_other_resources_limited() {
 
 #[tokio::test]
 async fn the_local_fallback_enforces_the_last_known_limits() {
+    simulate!();
     let mut setup = Setup::start(&["--on-unavailable", "local=1", "--wait", "0"]).await;
     setup.exchange(200, "", USAGE).await;
     assert_eq!(setup.tokens_used().await, 42);

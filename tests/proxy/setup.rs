@@ -5,14 +5,16 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use reqwest::{RequestBuilder, Response};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Child;
 use tokio::task::JoinHandle;
 
-use crate::harness::{Client, Node, TestDir, bare_client, eventually, ratequeue_command, url_in};
+use crate::harness::{
+    Client, Node, TestDir, bare_client, eventually, ratequeue_command, signal, url_in,
+};
 
 /// A privileged port on which nothing listens.
 pub const DEAD_URL: &str = "http://127.0.0.1:1";
@@ -111,8 +113,7 @@ impl ProxyProcess {
     }
 
     pub fn terminate(&self) {
-        let pid = Pid::from_raw(self.child.id().unwrap().try_into().unwrap()).unwrap();
-        kill_process(pid, Signal::TERM).unwrap();
+        signal(&self.child, Signal::TERM);
     }
 
     pub async fn assert_clean_exit(&mut self) {

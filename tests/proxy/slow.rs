@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use ratequeue_test_clock::simulate;
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -13,6 +14,7 @@ use crate::harness::{Client, TestDir, eventually, ratequeue_command, run};
 
 #[tokio::test]
 async fn rejects_requests_by_default_while_the_cluster_stays_unavailable() {
+    simulate!();
     let proxy = ProxyProcess::start(DEAD_URL, DEAD_URL, "r", &[]).await;
     let body = assert_rejected(proxy.chat(), 503, "unavailable", false).await;
     assert!(body.to_string().contains("cannot connect to"), "{body}");
@@ -20,6 +22,7 @@ async fn rejects_requests_by_default_while_the_cluster_stays_unavailable() {
 
 #[tokio::test]
 async fn a_queued_request_falls_back_when_its_node_hangs_and_leases_resume_afterwards() {
+    simulate!();
     let setup = Setup::start(&["--on-unavailable", "allow"]).await;
     let holder = setup.stream("").await;
     let waiter = send(setup.proxy.chat());

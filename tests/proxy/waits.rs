@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::budgets::start_with_budget;
@@ -99,6 +100,7 @@ async fn a_request_reaches_an_overloaded_provider_unless_the_proxy_has_an_explic
 
 #[tokio::test]
 async fn a_request_without_an_explicit_wait_still_waits_after_a_429() {
+    simulate!();
     let setup = Setup::start(&[]).await;
     pause_with(&setup, 429).await;
     let _waiter = send(setup.proxy.chat_at("/v1/messages"));

@@ -87,7 +87,7 @@ fn check_random_scenarios(first: u64) {
 }
 
 #[test]
-fn lanes_get_their_shares_on_odd_seeds() {
+fn nightly_lanes_get_their_shares_on_odd_seeds() {
     check_random_scenarios(1);
 }
 
@@ -98,7 +98,7 @@ fn lanes_get_their_shares_on_even_seeds() {
 
 /// Level 4 has the rules of release 0.2.0.
 #[test]
-fn the_random_scenarios_detect_the_unfairness_of_level_4() {
+fn nightly_the_random_scenarios_detect_the_unfairness_of_level_4() {
     let shapes = [Shape::PacedPreset, Shape::Buckets, Shape::Windows];
     let errors =
         (1..=12).map(|seed| share_error(&Scenario::random(seed, &shapes), LEVEL_SHARING).0);

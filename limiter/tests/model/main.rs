@@ -165,7 +165,7 @@ fn check_against_the_model(from: usize) {
 }
 
 #[test]
-fn random_commands_agree_with_the_model_on_odd_seeds() {
+fn nightly_random_commands_agree_with_the_model_on_odd_seeds() {
     check_against_the_model(0);
 }
 
@@ -211,19 +211,19 @@ fn regression_seeds_with_lane_reserves_pass() {
 }
 
 #[test]
-fn adaptive_resources_admit_neither_too_much_nor_too_little() {
+fn nightly_adaptive_resources_admit_neither_too_much_nor_too_little() {
     let check = |steps: &[Step], seed| adaptive::run(steps, with_twins(seed));
     check_sequences(seeds(8), steps::adaptive_steps, check, &adaptive::KINDS);
 }
 
 #[test]
-fn lanes_stay_within_their_bounds() {
+fn nightly_lanes_stay_within_their_bounds() {
     let check = |steps: &[Step], seed| adaptive::run(steps, with_twins(seed));
     check_sequences(seeds(4), steps::lane_steps, check, &["deferred", "recharged", "withdrawn"]);
 }
 
 #[test]
-fn lanes_in_use_survive_an_upgrade_from_level_4() {
+fn nightly_lanes_in_use_survive_an_upgrade_from_level_4() {
     let check =
         |steps: &[Step], _| adaptive::run_from(ratequeue_limiter::LEVEL_SHARING, steps, true);
     check_sequences(seeds(20), steps::upgrade_steps, check, &["deferred", "withdrawn"]);

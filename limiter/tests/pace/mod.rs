@@ -174,12 +174,12 @@ fn assert_rejections_find_the_quota(factor: f64) {
 }
 
 #[test]
-fn rejections_find_a_quota_that_is_configured_twice_too_high() {
+fn nightly_rejections_find_a_quota_that_is_configured_twice_too_high() {
     assert_rejections_find_the_quota(2.0);
 }
 
 #[test]
-fn rejections_find_a_quota_that_is_configured_ten_times_too_high() {
+fn nightly_rejections_find_a_quota_that_is_configured_ten_times_too_high() {
     assert_rejections_find_the_quota(10.0);
 }
 
@@ -253,7 +253,7 @@ fn the_pace_adapts_to_a_provider_that_allows_no_burst() {
 }
 
 #[test]
-fn random_rejections_do_not_throttle() {
+fn nightly_random_rejections_do_not_throttle() {
     let mut misses = Misses::default();
     for (seed, provider) in (0..).zip(providers().filter(|it| it.retry_after == RetryAfter::None)) {
         for factor in [1.0, WRONG_FACTORS[seed as usize % 3]] {

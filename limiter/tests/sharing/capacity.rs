@@ -24,7 +24,7 @@ impl Group {
 }
 
 #[test]
-fn slow_small_templates_have_bounded_space_beside_a_full_one() {
+fn nightly_small_templates_have_bounded_space_beside_a_full_one() {
     let spec = spec(rate(Algorithm::TokenBucket, 1, 86_400_000), &[]);
     let mut group = Group::at_level(LEVEL_REGIONS, &spec);
     let small: Vec<String> = (0..=20).map(|nth| format!("small{nth}:")).collect();

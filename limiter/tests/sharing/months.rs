@@ -129,7 +129,7 @@ fn an_upgrade_adds_daily_rows_to_months_in_bounded_steps_while_leases_end() {
 }
 
 #[test]
-fn a_full_usage_table_reports_a_gap_and_does_not_affect_the_other_table() {
+fn slow_a_full_usage_table_reports_a_gap_and_does_not_affect_the_other_table() {
     use UsagePeriod::{Auto, Day, Month};
     let (days_full, months_full) = (&[GapCause::DaysFull][..], &[GapCause::MonthsFull][..]);
     // Row 1 is the first daily row, and row 2 the first monthly row. Each case fills that row's

@@ -18,6 +18,7 @@ use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use ratequeue_limiter::{Command, LEVEL_MAX, State};
 use ratequeue_storage::{GroupName, Header, Record, StateOptions, StateStore};
+use ratequeue_test_clock::simulate;
 use tempfile::TempDir;
 
 use crate::consensus::snapshot;
@@ -166,6 +167,7 @@ fn empty_snapshot(vote: RaftVote, applied: RaftLogId) -> BoxStream<'static, Byte
 
 #[tokio::test]
 async fn a_redundant_snapshot_is_acknowledged_only_after_the_log_is_synced() {
+    simulate!();
     let (_dir, group) = follower().await;
     // Callbacks run on the log's flush thread, so this one stalls all later syncs.
     let (resume, stalled) = std::sync::mpsc::channel::<()>();
@@ -267,6 +269,7 @@ impl Transport for FailingFollowers {
 
 #[tokio::test]
 async fn a_commit_notice_that_no_follower_received_does_not_extend_the_read_lease() {
+    simulate!();
     let is_failing = Arc::new(AtomicBool::new(false));
     let followers = Arc::new(FailingFollowers(Arc::clone(&is_failing)));
     let (_dir, group) = open(Timing::default(), followers, true).await;

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use ratequeue_raft::OpenError;
 use ratequeue_storage::{Entry, GroupName, LogId, LogOptions, LogStore, Slot};
+use ratequeue_test_clock::simulate;
 
 use super::{reopen_and_assert_digest, run_workload, slots};
 use crate::common::hub::Cluster;
@@ -96,6 +97,7 @@ async fn without_an_intact_slot_the_state_is_rebuilt_from_an_unpurged_log() {
 /// the state from its peers.
 #[tokio::test]
 async fn without_an_intact_slot_the_state_is_fetched_from_a_peer() {
+    simulate!();
     let mut cluster = Cluster::start(3, NodeSetup::default()).await;
     for round in 0..3 {
         for n in 0..30 {
@@ -142,7 +144,8 @@ async fn without_an_intact_slot_the_state_is_fetched_from_a_peer() {
 /// Corrupts the checkpoint files of one of three nodes, at several offsets and in three ways. Each
 /// time, the node must restart with the same state as its peers, and write checkpoints again.
 #[tokio::test]
-async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
+async fn nightly_a_follower_recovers_from_any_checkpoint_corruption() {
+    simulate!();
     const POSITIONS: usize = 5;
     let mut cluster = Cluster::start(3, NodeSetup::default()).await;
     // Write more than one segment (half a MiB) of sled, the database that stores checkpoints. With
@@ -186,6 +189,7 @@ async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
 /// them.
 #[tokio::test]
 async fn a_rolled_back_log_is_repaired_by_the_same_leader() {
+    simulate!();
     let mut cluster = Cluster::start(3, NodeSetup::default()).await;
     cluster.submit(put("early", 1)).await.outcome.unwrap();
     cluster.wait_for_convergence().await;
@@ -230,6 +234,7 @@ fn corrupt_file(file: &Path, position: usize, positions: usize, kind: usize) {
 /// The other two nodes elect a new leader and continue without it.
 #[tokio::test]
 async fn a_fetched_state_replaces_an_unreplicated_log_tail() {
+    simulate!();
     let mut cluster = Cluster::start(3, NodeSetup::default()).await;
     for round in 0..3 {
         for n in 0..30 {

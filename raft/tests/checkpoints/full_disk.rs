@@ -46,7 +46,7 @@ async fn fill_log(group: &Group, bytes: u64) {
 }
 
 #[tokio::test]
-async fn a_full_disk_triggers_checkpoints_until_the_log_is_purged() {
+async fn slow_a_full_disk_triggers_checkpoints_until_the_log_is_purged() {
     let dir = tempfile::tempdir().unwrap();
     let (setup, free) = simulated_disk();
     let group = open_alone_with(dir.path(), &setup).await;
@@ -76,7 +76,7 @@ async fn a_full_disk_triggers_checkpoints_until_the_log_is_purged() {
 /// A state that has grown since its last checkpoint needs free space for the next two checkpoints.
 /// Without that space, the log could never be purged again.
 #[tokio::test]
-async fn the_disk_reserve_covers_the_state_in_both_slots() {
+async fn slow_the_disk_reserve_covers_the_state_in_both_slots() {
     let dir = tempfile::tempdir().unwrap();
     let (setup, free) = simulated_disk();
     let group = open_alone_with(dir.path(), &setup).await;
@@ -97,7 +97,7 @@ async fn the_disk_reserve_covers_the_state_in_both_slots() {
 }
 
 #[tokio::test]
-async fn shutdown_succeeds_without_space_for_a_checkpoint() {
+async fn slow_shutdown_succeeds_without_space_for_a_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let (setup, free) = simulated_disk();
     let group = open_alone_with(dir.path(), &setup).await;
@@ -112,7 +112,7 @@ async fn shutdown_succeeds_without_space_for_a_checkpoint() {
 }
 
 #[tokio::test]
-async fn a_waiter_can_retry_its_acquire_below_the_reserve() {
+async fn slow_a_waiter_can_retry_its_acquire_below_the_reserve() {
     let dir = tempfile::tempdir().unwrap();
     let (setup, free) = simulated_disk();
     let group = open_alone_with(dir.path(), &setup).await;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use ratequeue_limiter::Command;
 use ratequeue_raft::CheckpointPolicy;
 use ratequeue_storage::GroupName;
+use ratequeue_test_clock::simulate;
 
 use super::{reopen_and_assert_digest, run_workload, slots_of};
 use crate::common::hub::Cluster;
@@ -80,6 +81,7 @@ fn assert_slots_complete(dir: &Path) {
 /// follower catches up from the log instead.
 #[tokio::test]
 async fn an_interrupted_snapshot_leaves_the_checkpoints_intact() {
+    simulate!();
     let mut cluster = Cluster::start(3, NodeSetup::default()).await;
     let leader = cluster.leader().await;
     let follower = cluster.followers(leader)[0];

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use crate::common::*;
 use ratequeue_limiter::{EventKind, LeaseState, LogTime, Refusal, Reply};
 use ratequeue_raft::{FormError, Health, NodeRole, SubmitError, Woken};
+use ratequeue_test_clock::{bound, simulate};
 
 #[tokio::test]
 async fn a_release_grants_the_lease_to_the_next_waiter() {
@@ -146,6 +147,7 @@ async fn a_clean_stop_leaves_a_checkpoint_that_the_next_start_uses() {
 
 #[tokio::test]
 async fn a_lease_expires_automatically_and_never_early() {
+    simulate!();
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     group.submit_local(put("api", 1)).await.unwrap().outcome.unwrap();
@@ -173,6 +175,7 @@ async fn a_lease_expires_automatically_and_never_early() {
 
 #[tokio::test]
 async fn log_time_is_never_ahead_of_real_time_across_restarts() {
+    simulate!();
     let dir = tempfile::tempdir().unwrap();
     let started = Instant::now();
     let mut last = LogTime(0);
@@ -196,6 +199,7 @@ async fn log_time_is_never_ahead_of_real_time_across_restarts() {
 
 #[tokio::test]
 async fn an_idle_group_writes_nothing() {
+    simulate!();
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     group.submit_local(put("api", 1)).await.unwrap().outcome.unwrap();
@@ -254,6 +258,7 @@ async fn bootstrap_is_idempotent_and_must_include_this_node() {
 
 #[tokio::test]
 async fn a_single_node_is_ready_soon_after_its_start() {
+    simulate!();
     let dir = tempfile::tempdir().unwrap();
     drop(open_alone(dir.path()).await);
     // The previous instance may be slow to release its lock, so take the fastest of a few starts.
@@ -265,11 +270,12 @@ async fn a_single_node_is_ready_soon_after_its_start() {
         best = best.min(started.elapsed());
         group.shutdown().await.unwrap();
     }
-    assert!(best < Duration::from_millis(500), "{best:?}");
+    assert!(best < bound(Duration::from_millis(500)), "{best:?}");
 }
 
 #[tokio::test]
 async fn slow_ticks_advance_log_time_while_a_lease_is_held() {
+    simulate!();
     let dir = tempfile::tempdir().unwrap();
     let group = open_alone(dir.path()).await;
     group.submit_local(put("api", 1)).await.unwrap().outcome.unwrap();

@@ -8,11 +8,13 @@ use std::time::{Duration, Instant};
 use crate::common::*;
 use ratequeue_limiter::{Call, Command, Detach, EventKind, LeaseState};
 use ratequeue_raft::caps;
+use ratequeue_test_clock::{bound, simulate};
 
 /// Three leases wait. `early` never has a request attached, `abandoned` loses its request, and
 /// `attached` keeps it. Only `attached` survives.
 #[tokio::test]
 async fn slow_only_leases_with_an_attached_request_are_kept_alive() {
+    simulate!();
     let dir = tempfile::tempdir().unwrap();
     let opened = Instant::now();
     let group = open_alone(dir.path()).await;
@@ -59,7 +61,10 @@ async fn slow_only_leases_with_an_attached_request_are_kept_alive() {
         (abandoned.id, LeaseState::Cancelled)
     );
     let took = started.elapsed();
-    assert!(took >= Duration::from_secs(15) && took < queued + Duration::from_secs(16), "{took:?}");
+    assert!(
+        took >= Duration::from_secs(15) && took < bound(queued + Duration::from_secs(16)),
+        "{took:?}"
+    );
     assert!(group.read(|state| state.is_waiting(attached.id)));
     drop(attachment);
 }

@@ -3,6 +3,7 @@
 use futures::{StreamExt, stream};
 use ratequeue_limiter::{Command, Metadata};
 use ratequeue_raft::{Channel, NodeId};
+use ratequeue_test_clock::simulate;
 
 use super::{acquire_on_leader, start_three_nodes};
 use crate::common::hub::Cluster;
@@ -10,6 +11,7 @@ use crate::common::*;
 
 #[tokio::test]
 async fn a_follower_catches_up_from_the_log() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let leader = cluster.leader().await;
@@ -26,6 +28,7 @@ async fn a_follower_catches_up_from_the_log() {
 
 #[tokio::test]
 async fn a_follower_catches_up_from_a_snapshot() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 5)).await.outcome.unwrap();
     let leader = cluster.leader().await;
@@ -82,6 +85,7 @@ async fn cluster_with_lagging_follower() -> (Cluster, NodeId) {
 /// must abort it, so that it can write checkpoints again.
 #[tokio::test]
 async fn slow_a_stalled_snapshot_transfer_releases_its_slot() {
+    simulate!();
     let (mut cluster, lagging) = cluster_with_lagging_follower().await;
     cluster.open(lagging).await;
     cluster.wait_for_convergence().await;
@@ -103,6 +107,7 @@ async fn slow_a_stalled_snapshot_transfer_releases_its_slot() {
 
 #[tokio::test]
 async fn an_interrupted_snapshot_leaves_the_old_state_in_use() {
+    simulate!();
     let (mut cluster, lagging) = cluster_with_lagging_follower().await;
     cluster.network.break_snapshots();
     cluster.open(lagging).await;
@@ -125,6 +130,7 @@ async fn an_interrupted_snapshot_leaves_the_old_state_in_use() {
 /// Each entry takes longer to transfer than the append timeout of a fast link.
 #[tokio::test]
 async fn slow_a_follower_catches_up_over_a_narrow_link() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 10_000)).await.outcome.unwrap();
     let leader = cluster.leader().await;

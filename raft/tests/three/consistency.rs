@@ -13,6 +13,7 @@ use ratequeue_limiter::{
     Reply,
 };
 use ratequeue_raft::{Group, SubmitError};
+use ratequeue_test_clock::simulate;
 
 async fn start_three_nodes() -> Cluster {
     let cluster = Cluster::start(3, NodeSetup::default()).await;
@@ -49,6 +50,7 @@ fn time_left_ms(group: &Group, id: LeaseId) -> u64 {
 /// restarts. That voter must not help to elect another leader before the read lease expires.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_a_read_on_the_old_leader_after_a_voter_restarts_is_not_stale() {
+    simulate!();
     let (mut stale, mut attempts_with_write, mut reads) = (0, 0, 0);
     for attempt in 0..15u64 {
         let mut cluster = Cluster::start(3, NodeSetup::default()).await;
@@ -99,6 +101,7 @@ async fn slow_a_read_on_the_old_leader_after_a_voter_restarts_is_not_stale() {
 /// A restarted voter must not help a node that is partitioned from the leader to depose it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_voter_does_not_depose_a_healthy_leader() {
+    simulate!();
     let mut cluster = Cluster::start(3, NodeSetup::default()).await;
     let leader = cluster.leader().await;
     cluster.wait_for_convergence().await;
@@ -119,6 +122,7 @@ async fn a_restarted_voter_does_not_depose_a_healthy_leader() {
 
 #[tokio::test]
 async fn the_reported_time_left_never_exceeds_the_actual_time_left() {
+    simulate!();
     let cluster = start_three_nodes().await;
     cluster.submit(put("api", 20)).await.outcome.unwrap();
     cluster.network.set_delay(Duration::from_millis(12));
@@ -161,6 +165,7 @@ async fn the_reported_time_left_never_exceeds_the_actual_time_left() {
 /// lease has been granted and has expired, and another lease holds the slot.
 #[tokio::test]
 async fn a_lagging_follower_never_reports_an_expired_lease_as_held() {
+    simulate!();
     let cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let leader = cluster.leader().await;
@@ -194,6 +199,7 @@ async fn a_lagging_follower_never_reports_an_expired_lease_as_held() {
 
 #[tokio::test]
 async fn without_a_leader_no_lease_is_reported_as_held() {
+    simulate!();
     let cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let leader = cluster.leader().await;
@@ -215,6 +221,7 @@ async fn without_a_leader_no_lease_is_reported_as_held() {
 /// A client disconnects while it waits, and its lease is granted before its retry arrives.
 #[tokio::test]
 async fn a_grant_to_a_disconnected_client_is_unclaimed_until_it_reattaches() {
+    simulate!();
     let cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let leader = cluster.leader().await;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use ratequeue_limiter::{LeaseId, LeaseState, Phase, Reply};
 use ratequeue_raft::{Group, SubmitError, Woken};
+use ratequeue_test_clock::{bound, simulate};
 
 use super::{acquire_on_leader, start_three_nodes};
 use crate::common::hub::Cluster;
@@ -15,6 +16,7 @@ use crate::common::*;
 /// survive, because its client could not have reached a leader during the failover.
 #[tokio::test]
 async fn slow_a_new_leader_gives_waiters_time_to_reconnect() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     acquire_on_leader(&cluster, "held").await;
@@ -37,6 +39,7 @@ async fn slow_a_new_leader_gives_waiters_time_to_reconnect() {
 
 #[tokio::test]
 async fn a_dead_leader_is_replaced_and_no_lease_is_lost() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 3)).await.outcome.unwrap();
     let mut leases = Vec::new();
@@ -84,7 +87,8 @@ fn lease_states(group: &Group, leases: &[LeaseId]) -> Vec<(LeaseState, Option<u6
 }
 
 #[tokio::test]
-async fn timed_an_isolated_leader_fails_requests_promptly_and_keeps_its_waiters() {
+async fn an_isolated_leader_fails_requests_promptly_and_keeps_its_waiters() {
+    simulate!();
     let cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let held = acquire_on_leader(&cluster, "a").await;
@@ -99,12 +103,12 @@ async fn timed_an_isolated_leader_fails_requests_promptly_and_keeps_its_waiters(
     // unknown. Later requests are rejected outright.
     let in_flight = group.submit_local(acquire("api", "c")).await;
     assert_eq!(in_flight, Err(SubmitError::UnknownOutcome));
-    assert!(started.elapsed() < Duration::from_millis(1500), "{:?}", started.elapsed());
+    assert!(started.elapsed() < bound(Duration::from_millis(1500)), "{:?}", started.elapsed());
     assert_eq!(group.leader(), None, "an isolated leader must report no leader");
     let started = Instant::now();
     assert_eq!(group.submit_local(acquire("api", "d")).await, Err(SubmitError::NoQuorum));
     assert_eq!(group.read_barrier_local().await, Err(SubmitError::NoQuorum));
-    assert!(started.elapsed() < Duration::from_millis(1500), "{:?}", started.elapsed());
+    assert!(started.elapsed() < bound(Duration::from_millis(1500)), "{:?}", started.elapsed());
 
     let new_leader = cluster.leader_of(cluster.followers(old_leader)).await;
     acquired(cluster.group(new_leader), acquire("api", "e")).await;
@@ -123,6 +127,7 @@ async fn timed_an_isolated_leader_fails_requests_promptly_and_keeps_its_waiters(
 /// The partition begins after the election, while the leader's first frames are still in transit.
 #[tokio::test]
 async fn a_leader_that_no_majority_has_acknowledged_notices_its_partition() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     cluster.network.set_delay(Duration::from_millis(40));
     cluster.kill(cluster.leader().await);
@@ -141,6 +146,7 @@ async fn a_leader_that_no_majority_has_acknowledged_notices_its_partition() {
 
 #[tokio::test]
 async fn a_node_that_returns_does_not_depose_the_leader() {
+    simulate!();
     let cluster = start_three_nodes().await;
     let leader = cluster.leader().await;
     let partitioned = cluster.followers(leader)[0];
@@ -155,6 +161,7 @@ async fn a_node_that_returns_does_not_depose_the_leader() {
 
 #[tokio::test]
 async fn killing_all_nodes_loses_no_lease() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 5)).await.outcome.unwrap();
     let mut leases = Vec::new();
@@ -183,6 +190,7 @@ async fn killing_all_nodes_loses_no_lease() {
 /// Afterwards, every node must have every acknowledged lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_acknowledged_is_lost_under_mixed_faults() {
+    simulate!();
     let checkpoint = ratequeue_raft::CheckpointPolicy {
         log_bytes: 20_000,
         interval: Duration::from_millis(300),

@@ -4,9 +4,11 @@ use crate::common::hub::Cluster;
 use crate::common::*;
 use ratequeue_limiter::{Command, LEVEL_MAX, RegionRestore};
 use ratequeue_raft::SubmitError;
+use ratequeue_test_clock::simulate;
 
 #[tokio::test]
 async fn a_command_of_a_higher_level_is_rejected_until_the_last_member_supports_it() {
+    simulate!();
     let command = Command::RecordRestore(RegionRestore::of_cluster(1, 2).unwrap().into());
     let cluster = Cluster::start_at_level(3, NodeSetup::default(), command.level() - 1).await;
     let leader = cluster.leader().await;

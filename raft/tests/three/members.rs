@@ -10,6 +10,7 @@ use ratequeue_limiter::Reply;
 use ratequeue_raft::caps::{ADDRESS_BYTES_MAX, TRANSFER_TIMEOUT};
 use ratequeue_raft::{Address, ChangeError, Group, NodeRole, VoterChange};
 use ratequeue_storage::SpaceProbe;
+use ratequeue_test_clock::simulate;
 use tokio::task::JoinSet;
 
 use super::{acquire_on_leader, start_three_nodes};
@@ -35,6 +36,7 @@ async fn run_client(
 
 #[tokio::test]
 async fn a_leadership_transfer_loses_no_request() {
+    simulate!();
     let cluster = start_three_nodes().await;
     cluster.submit(put("api", 1_000_000)).await.outcome.unwrap();
     let (completed, should_stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
@@ -75,6 +77,7 @@ async fn a_leadership_transfer_loses_no_request() {
 
 #[tokio::test]
 async fn a_leader_keeps_its_term_if_the_target_does_not_catch_up() {
+    simulate!();
     let cluster = start_three_nodes().await;
     cluster.wait_for_convergence().await;
     let leader = cluster.leader().await;
@@ -91,6 +94,7 @@ async fn a_leader_keeps_its_term_if_the_target_does_not_catch_up() {
 
 #[tokio::test]
 async fn a_leader_serves_again_soon_if_the_target_dies_while_entries_are_held_back() {
+    simulate!();
     let cluster = start_three_nodes().await;
     cluster.wait_for_convergence().await;
     let leader = cluster.leader().await;
@@ -115,6 +119,7 @@ async fn a_leader_serves_again_soon_if_the_target_dies_while_entries_are_held_ba
 
 #[tokio::test]
 async fn a_transfer_without_a_target_picks_a_reachable_voter() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     let leader = cluster.leader().await;
     let others = cluster.followers(leader);
@@ -132,6 +137,7 @@ async fn a_transfer_without_a_target_picks_a_reachable_voter() {
 
 #[tokio::test]
 async fn a_change_of_voters_completes_after_its_request_is_dropped() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     let leader = cluster.leader().await;
     cluster.add(4).await;
@@ -167,6 +173,7 @@ async fn a_change_of_voters_completes_after_its_request_is_dropped() {
 
 #[tokio::test]
 async fn a_removal_that_costs_fault_tolerance_or_the_majority_is_rejected() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     let leader = cluster.leader().await;
     let others = cluster.followers(leader);
@@ -197,6 +204,7 @@ async fn a_removal_that_costs_fault_tolerance_or_the_majority_is_rejected() {
 
 #[tokio::test]
 async fn an_oversized_membership_is_rejected_and_the_group_keeps_working() {
+    simulate!();
     let cluster = start_three_nodes().await;
     let leader = cluster.leader().await;
     let group = cluster.group(leader);
@@ -213,6 +221,7 @@ async fn an_oversized_membership_is_rejected_and_the_group_keeps_working() {
 
 #[tokio::test]
 async fn a_fourth_node_joins_by_snapshot_votes_and_leads() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 5)).await.outcome.unwrap();
     let leader = cluster.leader().await;
@@ -249,6 +258,7 @@ async fn a_fourth_node_joins_by_snapshot_votes_and_leads() {
 
 #[tokio::test]
 async fn a_leader_with_a_full_disk_transfers_leadership_to_a_voter_with_space() {
+    simulate!();
     // The data directories on a full disk. They report 20 MiB free, which is below the reserve.
     let full: Arc<Mutex<Vec<PathBuf>>> = Arc::default();
     let probed = Arc::clone(&full);
@@ -270,6 +280,7 @@ async fn a_leader_with_a_full_disk_transfers_leadership_to_a_voter_with_space() 
 
 #[tokio::test]
 async fn a_transfer_to_the_leader_has_no_effect() {
+    simulate!();
     for size in [1, 3] {
         let cluster = Cluster::start(size, NodeSetup::default()).await;
         let leader = cluster.leader().await;

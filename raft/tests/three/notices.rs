@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use ratequeue_limiter::Command;
 use ratequeue_raft::NodeId;
 use ratequeue_raft::caps::{COMMIT_NOTICE_DELAY, READER_TIME};
+use ratequeue_test_clock::simulate;
 
 use super::start_three_nodes;
 use crate::common::hub::Cluster;
@@ -33,7 +34,8 @@ async fn median_appends(cluster: &Cluster, followers: [NodeId; 2]) -> [u64; 2] {
 }
 
 #[tokio::test]
-async fn timed_only_a_follower_with_clients_gets_a_notice_of_each_commit() {
+async fn only_a_follower_with_clients_gets_a_notice_of_each_commit() {
+    simulate!();
     let cluster = start_three_nodes().await;
     let [reader, writer] = cluster.followers(cluster.leader().await)[..] else { panic!() };
     cluster.group(writer).submit(Command::Tick).await.unwrap();
@@ -45,7 +47,8 @@ async fn timed_only_a_follower_with_clients_gets_a_notice_of_each_commit() {
 }
 
 #[tokio::test]
-async fn timed_a_read_at_a_follower_fetches_the_held_notice() {
+async fn a_read_at_a_follower_fetches_the_held_notice() {
+    simulate!();
     let cluster = start_three_nodes().await;
     let follower = cluster.group(cluster.followers(cluster.leader().await)[0]);
     let mut waits = Vec::new();

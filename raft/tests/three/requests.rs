@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use futures::future::{join, join_all};
 use ratequeue_limiter::{Command, LeaseId, LimitName, Reply};
 use ratequeue_raft::{Group, NodeRole, SubmitError, Woken};
+use ratequeue_test_clock::{bound, simulate};
 use tokio::task::unconstrained;
 
 use super::{acquire_on_leader, start_three_nodes};
@@ -16,6 +17,7 @@ use crate::common::*;
 
 #[tokio::test]
 async fn commands_reach_all_nodes_and_only_the_leader_accepts_them_locally() {
+    simulate!();
     let cluster = start_three_nodes().await;
     let leader = cluster.leader().await;
     let group = cluster.group(leader);
@@ -53,6 +55,7 @@ async fn acquire_batch(group: &Group, ids: &[&str]) -> Vec<(LeaseId, bool)> {
 
 #[tokio::test]
 async fn batched_commands_are_decided_in_order() {
+    simulate!();
     let cluster = start_three_nodes().await;
     cluster.submit(put("api", 3)).await.outcome.unwrap();
     let leader = cluster.leader().await;
@@ -74,6 +77,7 @@ async fn batched_commands_are_decided_in_order() {
 
 #[tokio::test]
 async fn batched_commands_survive_the_loss_of_the_leader() {
+    simulate!();
     let cluster = start_three_nodes().await;
     cluster.submit(put("api", 100)).await.outcome.unwrap();
     let leader = cluster.leader().await;
@@ -91,6 +95,7 @@ async fn batched_commands_survive_the_loss_of_the_leader() {
 
 #[tokio::test]
 async fn a_request_on_a_follower_wakes_when_the_entry_reaches_it() {
+    simulate!();
     let cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let held = acquire_on_leader(&cluster, "a").await;
@@ -106,6 +111,7 @@ async fn a_request_on_a_follower_wakes_when_the_entry_reaches_it() {
 
 #[tokio::test]
 async fn a_request_on_a_lagging_node_keeps_waiting_and_wakes_after_it_catches_up() {
+    simulate!();
     let cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let held = acquire_on_leader(&cluster, "a").await;
@@ -131,7 +137,8 @@ async fn a_request_on_a_lagging_node_keeps_waiting_and_wakes_after_it_catches_up
 }
 
 #[tokio::test]
-async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
+async fn an_isolated_leader_fails_every_request_of_a_flood() {
+    simulate!();
     // More commands than the 16,384 that fit in the leader's queue.
     let mut commands: Vec<_> = (0..25_000).map(|n| acquire("api", &format!("r{n}"))).collect();
     let cluster = start_three_nodes().await;
@@ -170,13 +177,14 @@ async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
         no_quorum > 10_000 && overloaded > 1_000,
         "unknown: {unknown}, no quorum: {no_quorum}, overloaded: {overloaded}"
     );
-    assert!(started.elapsed() < Duration::from_secs(5));
+    assert!(started.elapsed() < bound(Duration::from_secs(5)));
 }
 
 /// Each grant lists 16 long limit names, so the replies to the batch exceed the maximum frame size
 /// of the forward channel.
 #[tokio::test]
 async fn a_batch_with_an_oversized_reply_is_granted_once() {
+    simulate!();
     let cluster = start_three_nodes().await;
     let Command::PutResource(mut wide) = put("api", 1_000) else { panic!("not a put") };
     let (_, limit) = wide.spec.limits.pop_first().unwrap();

@@ -8,12 +8,14 @@ use std::time::{Duration, Instant};
 
 use ratequeue_limiter::{LogTime, Phase};
 use ratequeue_raft::Woken;
+use ratequeue_test_clock::{bound, simulate};
 
 use super::{acquire_on_leader, start_three_nodes};
 use crate::common::*;
 
 #[tokio::test]
 async fn log_time_advances_across_failovers_and_is_never_ahead_of_real_time() {
+    simulate!();
     let started = Instant::now();
     let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
@@ -42,7 +44,7 @@ async fn log_time_advances_across_failovers_and_is_never_ahead_of_real_time() {
     // while there is no leader.
     let final_lag = log_time_lag(cluster.group(cluster.leader().await).read_now(|_, now| now));
     assert!(
-        final_lag < initial_lag + Duration::from_millis(500),
+        final_lag < initial_lag + bound(Duration::from_millis(500)),
         "{final_lag:?}, at first {initial_lag:?}"
     );
 }
@@ -51,6 +53,7 @@ async fn log_time_advances_across_failovers_and_is_never_ahead_of_real_time() {
 /// stamped them.
 #[tokio::test]
 async fn between_any_two_entries_no_more_log_time_passes_than_real_time() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     let started = Instant::now();
     let elapsed_us = || u64::try_from(started.elapsed().as_micros()).unwrap();
@@ -92,6 +95,7 @@ async fn between_any_two_entries_no_more_log_time_passes_than_real_time() {
 
 #[tokio::test]
 async fn leases_expire_after_a_failover_without_any_request() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let started = Instant::now();
@@ -113,6 +117,7 @@ async fn leases_expire_after_a_failover_without_any_request() {
 /// and reports a lease's remaining time, the next leader must not expire the lease any earlier.
 #[tokio::test]
 async fn a_successor_honors_the_time_left_that_a_restarted_leader_reported() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let held = acquire_on_leader(&cluster, "a").await;

@@ -2,6 +2,7 @@
 
 use futures::FutureExt;
 use ratequeue_raft::{EntrySource, EventsError, Group, JournalEntry, NodeId};
+use ratequeue_test_clock::simulate;
 
 use super::{acquire_on_leader, start_three_nodes};
 use crate::common::*;
@@ -30,6 +31,7 @@ fn leaders(journal: &[(u64, JournalEntry, EntrySource)]) -> Vec<NodeId> {
 
 #[tokio::test]
 async fn every_node_reports_the_same_events_even_after_a_restart() {
+    simulate!();
     let mut cluster = start_three_nodes().await;
     cluster.submit(put("api", 3)).await.outcome.unwrap();
     for n in 0..5 {

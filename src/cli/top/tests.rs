@@ -284,7 +284,7 @@ fn the_detail_view_reports_a_deleted_resource() {
 }
 
 #[test]
-fn slow_renders_at_every_terminal_size() {
+fn nightly_renders_at_every_terminal_size() {
     let mut typing = busy_overview();
     press(&mut typing, &[KeyCode::Char('/')]);
     for state in [&busy_overview(), &detail_view(), &typing, &State::new(overview(json!({})))] {

@@ -303,6 +303,7 @@ mod tests {
     use axum::Router;
     use axum::http::Request;
     use axum::routing::get;
+    use ratequeue_test_clock::{bound, simulate};
 
     use super::*;
     use crate::http::conn::base_path::BasePath;
@@ -361,10 +362,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_drains_without_waiting_for_its_client_to_close() {
+        simulate!();
         let began = Instant::now();
         assert_eq!(ask(true, 50_000, std::future::pending()).await, LENGTH);
         assert_eq!(ask(false, 50_000, sleep(DRAIN_INTERVAL)).await, LENGTH);
-        assert!(began.elapsed() < CHUNK_TIMEOUT, "nobody had to be given up");
+        assert!(began.elapsed() < bound(CHUNK_TIMEOUT), "nobody had to be given up");
     }
 
     #[tokio::test]
@@ -389,6 +391,7 @@ mod tests {
 
     #[tokio::test]
     async fn detects_a_client_that_stops_reading() {
+        simulate!();
         let tracker = Arc::new(Tracker::default());
         let late = Instant::now().checked_sub(CHUNK_TIMEOUT).unwrap();
         let number = tracker.begin();

@@ -20,7 +20,7 @@ const SHAPES: [Shape; 5] =
     [Shape::Preset, Shape::OpenPreset, Shape::PacedPreset, Shape::Buckets, Shape::Windows];
 
 #[test]
-fn slow_saturated_lanes_cause_no_breach() {
+fn nightly_saturated_lanes_cause_no_breach() {
     // The highest usage under each kind of bound, as a percentage of that bound.
     let mut peak_percent: BTreeMap<&str, u64> = BTreeMap::new();
     let seeds = std::env::var("RATEQUEUE_FAIRNESS_SEEDS").map_or(30, |text| text.parse().unwrap());

@@ -419,7 +419,7 @@ pub(super) fn assert_frequent(decisions: &[Decision], expected: &[&str]) {
 }
 
 #[test]
-fn slow_adaptive_resources_keep_their_quota_and_their_pace() {
+fn nightly_adaptive_resources_keep_their_quota_and_their_pace() {
     let (decisions, filled): (Vec<_>, Vec<_>) = (0..120).map(random_history).unzip();
     let filled = filled.into_iter().filter(|is_filled| *is_filled).count();
     assert!(filled >= 30, "only {filled} histories filled a window");

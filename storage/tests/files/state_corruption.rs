@@ -154,19 +154,19 @@ fn offsets(len: usize, count: usize) -> impl Iterator<Item = usize> {
 }
 
 #[test]
-fn a_checkpoint_that_verifies_is_intact() {
+fn slow_a_checkpoint_that_verifies_is_intact() {
     corrupt_every_file(Layout::Shared);
 }
 
 #[test]
-fn corruption_of_a_separate_slot_leaves_the_other_intact() {
+fn slow_corruption_of_a_separate_slot_leaves_the_other_intact() {
     corrupt_every_file(Layout::Separate);
 }
 
 /// The files are a [`fixture`] of the shared layout with one flipped bit. An index page of slot 1
 /// points to a page that is gone, so deleting the slot's records one by one would never end.
 #[test]
-fn a_slot_with_a_stale_index_is_rewritten() {
+fn slow_a_slot_with_a_stale_index_is_rewritten() {
     let dir = tempfile::tempdir().unwrap();
     let state = dir.path().join("state");
     copy_dir(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files/stale-index"), &state);

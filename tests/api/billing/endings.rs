@@ -1,5 +1,6 @@
 //! The bill of a lease that is unused, estimated, never delivered or reported late.
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use crate::harness::billing::{cap, stable_day};
@@ -100,6 +101,7 @@ async fn an_unused_release_cannot_report_usage_and_is_still_billed_after_an_exte
 
 #[tokio::test]
 async fn a_grant_from_the_queue_is_charged_only_if_a_poll_delivered_it() {
+    simulate!();
     let node = priced_node().await;
     let client = &node.client;
     let holder = client.granted("r", request(60_000)).await;

@@ -1,12 +1,12 @@
 //! Tenants, earmarks and itemized bills, through a relay and on the copies of a global budget.
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::{EU, US, local_regions};
 use crate::cluster::{Cluster, GLOBAL};
 use crate::harness::billing::{prices, stable_day};
 use crate::harness::{ApiResponse, Client, concurrency, eventually};
-use crate::machine_lock::MachineLock;
 
 /// Starts node 1 with the resource `eu`, and node 2 with `us` and `us-2`. Each tenant may spend 10,000 a month
 /// on all together.
@@ -53,7 +53,7 @@ async fn acquire_each_way(client: &Client, body: Value) -> [Value; 3] {
 
 #[tokio::test]
 async fn an_earmark_binds_its_own_region_and_is_never_reported() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = two_regions().await;
     let (eu, us) = (cluster.at(1), cluster.at(2));
     let assert_earmarked = |response: ApiResponse| {
@@ -75,7 +75,7 @@ async fn an_earmark_binds_its_own_region_and_is_never_reported() {
 
 #[tokio::test]
 async fn a_relay_passes_on_the_fields_of_an_acquire_and_of_its_rejection() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = two_regions().await;
     let relay = cluster.at(1);
     relay.granted("us", chat()).await;
@@ -103,7 +103,7 @@ async fn a_relay_passes_on_the_fields_of_an_acquire_and_of_its_rejection() {
 
 #[tokio::test]
 async fn a_relay_passes_on_the_parts_of_a_bill() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = two_regions().await;
     let relay = cluster.at(1);
     let billed = json!({"output": 5, "searches": 1});

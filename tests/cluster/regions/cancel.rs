@@ -1,13 +1,15 @@
 //! Cleanups by key, for resources of the node's own region, of another one, and with fast grants.
 
+use std::time::Duration;
+
 use ratequeue_api::header::{CANCEL, DEADLINE};
+use ratequeue_test_clock::{bound, simulate};
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{EU, US, local_regions};
 use crate::cluster::assert_success;
 use crate::harness::{Client, Node, large_limits, rate, run};
-use crate::machine_lock::MachineLock;
 
 const UNUSED: (&str, &str) = (CANCEL, "unused");
 const SHARED: (&str, &str) = (CANCEL, "shared");
@@ -19,7 +21,7 @@ async fn used(node: &Client, resource: &str) -> Value {
 
 #[tokio::test]
 async fn a_cleanup_creates_no_lease_and_ends_the_one_of_its_key() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let node = cluster.at(1);
     for name in [EU, US, "global"] {
@@ -52,6 +54,7 @@ async fn a_cleanup_creates_no_lease_and_ends_the_one_of_its_key() {
 
 #[tokio::test]
 async fn a_cleanup_finds_a_fast_grant_and_its_marker_stops_one() {
+    simulate!();
     let mut process = Node::start().await;
     let node = &process.client;
     node.create_fast("r", large_limits()).await;
@@ -76,6 +79,7 @@ async fn a_cleanup_finds_a_fast_grant_and_its_marker_stops_one() {
 
 #[tokio::test]
 async fn a_malformed_header_is_rejected_and_a_long_poll_ends_before_its_deadline() {
+    simulate!();
     let node = Node::start().await;
     let node = &node.client;
     node.create("r", rate(1, 3_600_000)).await;
@@ -89,5 +93,9 @@ async fn a_malformed_header_is_rejected_and_a_long_poll_ends_before_its_deadline
     node.granted("r", json!({})).await;
     let (sent, body) = (std::time::Instant::now(), json!({"wait_ms": 7_200_000}));
     node.acquire_with("r", "b", (DEADLINE, "2000"), body).await.is(202);
-    assert!((1_500..10_000).contains(&sent.elapsed().as_millis()), "{:?}", sent.elapsed());
+    assert!(
+        (Duration::from_millis(1_500)..bound(Duration::from_secs(10))).contains(&sent.elapsed()),
+        "{:?}",
+        sent.elapsed()
+    );
 }

@@ -4,12 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::{AP, EU, US, local_regions};
 use crate::cluster::{Cluster, assert_failure, assert_success, stderr};
 use crate::harness::{concurrency, eventually, ratequeue_command, run};
-use crate::machine_lock::MachineLock;
 
 /// Spends 1.00 in each of `lanes` lanes in the region of a node, and deletes the resource.
 async fn spend(cluster: &Cluster, node: u64, placement: &str, lanes: usize) {
@@ -59,7 +59,7 @@ fn unwritable() -> &'static Path {
 
 #[tokio::test]
 async fn a_closed_region_leaves_its_rows_in_a_file_and_a_warning_in_later_reports() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1), ("unused", 1)]).await;
     // The rows of node 3 need more than one page.
     for (node, region, lanes) in [(1, EU, 10), (2, US, 5), (3, AP, 1_100)] {
@@ -103,7 +103,7 @@ async fn a_closed_region_leaves_its_rows_in_a_file_and_a_warning_in_later_report
 
 #[tokio::test]
 async fn the_rows_go_to_a_named_file_or_are_discarded_on_request() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1), ("lost", 1)]).await;
     for (node, region) in [(2, US), (3, AP)] {
         spend(&cluster, node, region, 3).await;

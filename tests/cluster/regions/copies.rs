@@ -1,13 +1,13 @@
 //! A global budget with `regional_copies` caps a tenant across all regions. Each region grants from
 //! its own copy of the budget, and reports its spend to the global group afterwards.
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::{AP, EU, US, local_regions};
 use crate::backup::{lose_everything, restore};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
-use crate::machine_lock::MachineLock;
 
 /// The example from docs/regions.md, adapted so that a request costs 1.00 and a tenant may spend
 /// 10.00 per month. The price is per million requests.
@@ -76,7 +76,7 @@ async fn await_reports(client: &Client) {
 
 #[tokio::test]
 async fn a_tenant_has_one_cap_and_one_view_in_all_regions() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = with_tenants().await;
     for (node, model) in MODELS.into_iter().cycle().take(10) {
         request(cluster.at(node), model).await.is(200);
@@ -121,7 +121,7 @@ async fn a_tenant_has_one_cap_and_one_view_in_all_regions() {
 
 #[tokio::test]
 async fn an_isolated_region_grants_the_rest_of_the_budget_and_reports_it_later() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = with_tenants().await;
     request(cluster.at(1), "eu").await.is(200);
     await_spend(cluster.at(3), 1).await;
@@ -155,7 +155,7 @@ async fn an_isolated_region_grants_the_rest_of_the_budget_and_reports_it_later()
 
 #[tokio::test]
 async fn a_restored_cluster_keeps_the_spend_and_its_regions_keep_reporting() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = with_tenants().await;
     for (node, model) in MODELS.into_iter().cycle().take(6) {
         request(cluster.at(node), model).await.is(200);
@@ -180,7 +180,7 @@ async fn a_restored_cluster_keeps_the_spend_and_its_regions_keep_reporting() {
 
 #[tokio::test]
 async fn a_budget_that_is_added_charges_the_requests_that_are_waiting() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = with_tenants().await;
     let client = cluster.at(2);
     // The API takes prices in millionths per million requests, so this is 1.00 per request.
@@ -198,7 +198,7 @@ async fn a_budget_that_is_added_charges_the_requests_that_are_waiting() {
 
 #[tokio::test]
 async fn the_usage_of_a_tenant_is_deleted_in_every_region_that_responds() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = with_tenants().await;
     for (node, model) in MODELS {
         request(cluster.at(node), model).await.is(200);
@@ -220,7 +220,7 @@ async fn the_usage_of_a_tenant_is_deleted_in_every_region_that_responds() {
 
 #[tokio::test]
 async fn a_relayed_decision_reports_the_copy_of_the_deciding_region() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = with_tenants().await;
     await_spend(cluster.at(2), 0).await;
     let batch = json!({"items": [{"resource": "us", "lane": "acme"}]});
@@ -239,7 +239,7 @@ async fn a_relayed_decision_reports_the_copy_of_the_deciding_region() {
 
 #[tokio::test]
 async fn every_change_of_a_budget_names_an_unreachable_region() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = with_tenants().await;
     let warns = async |cluster: &Cluster, command: &str| {
         let output = cli(cluster, 1, command).await;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use ratequeue_api::path::segment;
+use ratequeue_test_clock::{bound, simulate};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
@@ -14,14 +15,13 @@ use tokio::io::AsyncWriteExt;
 use super::{AP, ENTRY_NODES, EU, REGIONS, US, local_regions, nine_nodes};
 use crate::cluster::{Cluster, GLOBAL};
 use crate::harness::{ApiResponse, concurrency, eventually};
-use crate::machine_lock::MachineLock;
 
 const RACERS: usize = 50;
 const RACES: usize = 6;
 
 #[tokio::test]
 async fn one_of_many_racing_creations_wins() {
-    let _machine = MachineLock::shared();
+    simulate!();
 
     let cluster = nine_nodes().await;
     for race in 0..RACES {
@@ -107,7 +107,7 @@ async fn restart_region(cluster: &mut Cluster, region: &str) {
 /// The name is reserved in the catalog, but the target region has no quorum to create the resource.
 #[tokio::test]
 async fn an_interrupted_creation_is_completed_or_rolled_back() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = nine_nodes().await;
     kill_all_but_one(&mut cluster, US).await;
     // Once the node reports `no-quorum`, it proposes nothing that could be committed later.
@@ -165,7 +165,7 @@ async fn an_interrupted_creation_is_completed_or_rolled_back() {
 /// The global leader's region is lost while names are being reserved.
 #[tokio::test]
 async fn creations_survive_the_loss_of_the_global_leader() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = nine_nodes().await;
     let leader = cluster.leader_of(GLOBAL).await;
     let lost = cluster.region_of(leader).to_owned();
@@ -228,7 +228,7 @@ async fn put_with_key(
 /// creation, both in the original region and in another.
 #[tokio::test]
 async fn a_retried_put_does_not_recreate_a_deleted_resource() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     for (name, created_at, retried_at) in [("here", 1, 1), ("there", 1, 2), ("back", 2, 1)] {
         let path = format!("/v1/resources/{name}");
@@ -282,7 +282,7 @@ async fn a_retried_put_does_not_recreate_a_deleted_resource() {
 /// region.
 #[tokio::test]
 async fn a_retried_change_does_not_affect_a_later_resource_of_the_same_name() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let path = "/v1/resources/moved";
     let summary = |response: ApiResponse| {
@@ -325,7 +325,7 @@ async fn a_retried_change_does_not_affect_a_later_resource_of_the_same_name() {
 /// Names that need percent-encoding in a path also work when the request is relayed.
 #[tokio::test]
 async fn names_are_encoded_across_regions() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let names = ["a+b=c~[1]", "azure/gpt-4.1-ptu", "models/gemini-1.5-pro", "user@example.com"];
 
@@ -373,7 +373,7 @@ async fn names_are_encoded_across_regions() {
 /// Clients disconnect right after sending their creation requests.
 #[tokio::test]
 async fn a_creation_completes_after_its_client_disconnects() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let body = json!({"placement": US, "limits": concurrency(1)}).to_string();
     let address = cluster.at(1).address();
@@ -408,5 +408,5 @@ async fn a_creation_completes_after_its_client_disconnects() {
 
     println!("creation: {created} of {CLIENTS} created, all resolved after {:?}", start.elapsed());
     assert!(created > 0, "no creation started before its client disconnected");
-    assert!(start.elapsed() < Duration::from_secs(8), "{:?}", start.elapsed());
+    assert!(start.elapsed() < bound(Duration::from_secs(8)), "{:?}", start.elapsed());
 }

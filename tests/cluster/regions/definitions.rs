@@ -1,5 +1,6 @@
 //! Definitions that are edited from another region: their placement, dry runs and plans.
 
+use ratequeue_test_clock::simulate;
 use reqwest::Method;
 use serde_json::json;
 
@@ -7,7 +8,6 @@ use super::{EU, US, local_regions};
 use crate::cluster::{Cluster, GLOBAL};
 use crate::harness::billing::weekly;
 use crate::harness::{Client, concurrency};
-use crate::machine_lock::MachineLock;
 
 const TENANTS: &str = "/v1/templates/tenants";
 const PRO: &str = "/v1/templates/pro";
@@ -36,7 +36,7 @@ async fn grants(client: &Client, name: &str) -> usize {
 
 #[tokio::test]
 async fn a_new_definition_needs_a_placement_unless_it_has_a_template_or_a_plan() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = with_tenants().await;
     let (eu, limits) = (cluster.at(1), json!({"limits": weekly(5)}));
     for (path, body) in [
@@ -68,7 +68,7 @@ async fn a_new_definition_needs_a_placement_unless_it_has_a_template_or_a_plan()
 
 #[tokio::test]
 async fn a_retried_put_without_a_placement_gets_its_first_response_after_a_delete() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let (eu, path) = (cluster.at(1), "/v1/resources/r");
     let (key, body) = ([("Idempotency-Key", "put")], json!({"limits": concurrency(2)}));
@@ -84,7 +84,7 @@ async fn a_retried_put_without_a_placement_gets_its_first_response_after_a_delet
 
 #[tokio::test]
 async fn a_dry_run_from_another_region_predicts_the_result_and_changes_nothing() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = with_tenants().await;
     let (eu, us) = (cluster.at(1), cluster.at(2));
     let far = json!({"placement": US, "limits": concurrency(1)});
@@ -124,7 +124,7 @@ async fn a_dry_run_from_another_region_predicts_the_result_and_changes_nothing()
 
 #[tokio::test]
 async fn a_plan_is_joined_changed_and_left_from_another_region() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = with_tenants().await;
     let eu = cluster.at(1);
     assert_eq!(grants(eu, "tenant:acme").await, 2);

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use ratequeue_test_clock::simulate;
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::sleep;
@@ -10,11 +11,10 @@ use tokio::time::sleep;
 use super::{AP, EU, US, local_regions};
 use crate::cluster::Cluster;
 use crate::harness::{concurrency, eventually, rate};
-use crate::machine_lock::MachineLock;
 
 #[tokio::test]
 async fn feedback_and_pauses_are_relayed_to_the_owning_region() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     cluster.at(1).create_in("far", EU, rate(1000, 3_600_000)).await;
     let client = cluster.at(2);
@@ -37,7 +37,7 @@ async fn feedback_and_pauses_are_relayed_to_the_owning_region() {
 
 #[tokio::test]
 async fn a_batch_does_not_return_a_lease_that_expired_while_another_region_stalled() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     for (node, name) in [(1, "near"), (2, "stalled"), (3, "far")] {
         cluster.at(node).create_in(name, cluster.region_of(node), concurrency(9)).await;
@@ -66,7 +66,7 @@ async fn a_batch_does_not_return_a_lease_that_expired_while_another_region_stall
 
 #[tokio::test]
 async fn grants_delayed_by_a_suspended_follower_are_not_delivered_in_a_burst() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = Cluster::formed(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     cluster.at(leader).create("r", rate(10, 1000)).await;

@@ -5,15 +5,15 @@ use std::time::Duration;
 use futures::future::join_all;
 use ratequeue_api::ExtendRequest;
 use ratequeue_api::client::{Client, Report};
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::{EU, US, local_regions};
 use crate::harness::concurrency;
-use crate::machine_lock::MachineLock;
 
 #[tokio::test]
 async fn no_request_moves_a_client_to_the_global_leader() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let leader = cluster.leader_of("global").await;
     // The client's region is that of the other node, which does not lead the global group.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ratequeue_test_clock::simulate;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -9,7 +10,6 @@ use super::{AP, EU, US, local_regions};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success, stdout};
 use crate::harness::{concurrency, eventually};
 use crate::load::{Limits, Load};
-use crate::machine_lock::MachineLock;
 
 /// Returns the global group's `voters` or `learners`, as node `at` reports them.
 async fn global_members(cluster: &Cluster, at: u64, field: &str) -> BTreeSet<u64> {
@@ -43,7 +43,7 @@ async fn wait_until_unreachable(cluster: &Cluster, at: u64, region: &str) {
 
 #[tokio::test]
 async fn a_region_is_added_to_a_running_cluster() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured_in(&[(EU, 3)]);
     cluster.start().await;
     cluster.init().await;
@@ -106,7 +106,7 @@ async fn a_region_is_added_to_a_running_cluster() {
 
 #[tokio::test]
 async fn a_lost_voter_of_both_groups_is_replaced() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = local_regions(&[(EU, 3), (US, 1), (AP, 1)]).await;
     wait_for_global_members(&cluster, 2, &[1, 4, 5], &[2, 3]).await;
     cluster
@@ -214,7 +214,7 @@ async fn assert_region_is_reusable_once_names_are_free(cluster: &mut Cluster, to
 
 #[tokio::test]
 async fn removing_a_lost_region_frees_its_resource_names() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     for name in ["a", "b"] {
         cluster
@@ -269,7 +269,7 @@ async fn removing_a_lost_region_frees_its_resource_names() {
 /// returns.
 #[tokio::test]
 async fn a_returning_region_applies_a_removal_that_it_missed() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = local_regions(&[(EU, 1), (US, 3), (AP, 1)]).await;
     let definition = json!({"placement": US, "limits": concurrency(1)});
     cluster.at(1).put("/v1/resources/theirs", definition).await.is(201);
@@ -309,7 +309,7 @@ async fn a_returning_region_applies_a_removal_that_it_missed() {
 
 #[tokio::test]
 async fn drain_moves_the_global_leader_and_status_shows_a_lost_region() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = super::nine_nodes().await;
     let leader = cluster.leader_of(GLOBAL).await;
     let output = assert_success(&cluster.cli(&["drain", "--id", &leader.to_string()]).await);
@@ -351,7 +351,7 @@ async fn drain_moves_the_global_leader_and_status_shows_a_lost_region() {
 
 #[tokio::test]
 async fn slow_fencing_tokens_keep_rising_after_a_second_region_is_lost() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = local_regions(&[("a", 1), ("b", 1), ("c", 1), ("d", 1)]).await;
     let lose = async |cluster: &mut Cluster, id| {
         let (region, text) = (cluster.region_of(id).to_owned(), format!("{id}"));

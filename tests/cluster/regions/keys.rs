@@ -1,18 +1,18 @@
 //! API keys while a region is partitioned.
 
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::wan::Wan;
 use super::{AP, REGIONS};
 use crate::harness::{concurrency, eventually};
 use crate::keys::catch_up;
-use crate::machine_lock::MachineLock;
 
 /// A partitioned region does not learn of a revocation, so the key still works for the resources of
 /// that region until the partition heals.
 #[tokio::test]
-async fn timed_a_revoked_key_acquires_only_the_resources_of_a_partitioned_region() {
-    let _machine = MachineLock::alone();
+async fn a_revoked_key_acquires_only_the_resources_of_a_partitioned_region() {
+    simulate!();
     let Some((wan, mut cluster)) = Wan::with_nodes() else { return };
     let key = cluster.start_with_keys().await;
     let admin = |id| cluster.at(id).with_key(&key);

@@ -1,12 +1,12 @@
 //! The global leader avoids drained nodes, and moves when a region cannot reach it.
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::wan::Wan;
 use super::{AP, ENTRY_NODES, EU, US, local_regions};
 use crate::cluster::{Cluster, GLOBAL, assert_success};
 use crate::harness::{eventually, rate};
-use crate::machine_lock::MachineLock;
 
 /// Transfers the leadership of the global group.
 async fn transfer(cluster: &Cluster, to: u64) {
@@ -29,7 +29,7 @@ async fn drain_global(cluster: &Cluster, id: u64) {
 
 #[tokio::test]
 async fn a_drained_node_is_not_chosen_until_it_restarts_or_an_operator_names_it() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     transfer(&cluster, 1).await;
     drain_global(&cluster, 2).await;
@@ -56,7 +56,7 @@ async fn a_drained_node_is_not_chosen_until_it_restarts_or_an_operator_names_it(
 
 #[tokio::test]
 async fn a_stopping_regional_leader_avoids_a_drained_node() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::formed(3).await;
     for (drained, eligible) in [(2, 3), (3, 2)] {
         assert_success(&cluster.cli(&["transfer-leader", "--to", &eligible.to_string()]).await);
@@ -71,7 +71,7 @@ async fn a_stopping_regional_leader_avoids_a_drained_node() {
 
 #[tokio::test]
 async fn global_resources_are_served_everywhere_while_one_link_is_cut() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let Some((wan, cluster)) = Wan::with_cluster().await else { return };
     let body = json!({"placement": GLOBAL, "limits": rate(1_000_000, 60_000)});
     cluster.at(1).put("/v1/resources/world", body).await.is(201);

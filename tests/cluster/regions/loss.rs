@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::{bound, simulate};
 use serde_json::json;
 
 use super::wan::{GLOBAL_ELECTION_MAX_MS, Wan};
@@ -10,21 +11,20 @@ use super::{REGIONS, wan};
 use crate::cluster::GLOBAL;
 use crate::harness::concurrency;
 use crate::load::{Limits, Load};
-use crate::machine_lock::MachineLock;
 
 const LIMITS: Limits = Limits { slots: 5, rate: 100, window: Duration::from_millis(500) };
 const WORKERS: usize = 6;
 
 /// Covers the expiry of the leader's lease, an election, and the time to learn its result. The
 /// design target is twice the election timeout plus 500 ms, and the test prints the measured gap.
-/// This bound allows for a busy machine and a second election.
+/// This bound allows for a second election.
 const GLOBAL_GAP_MAX: Duration = Duration::from_millis(GLOBAL_ELECTION_MAX_MS * 4 + 500);
-/// A surviving region is delayed only by sharing the machine with the nodes that hold an election.
+/// A surviving region does not wait for that election.
 const LOCAL_GAP_MAX: Duration = Duration::from_millis(1_500);
 
 #[tokio::test]
-async fn timed_the_cluster_survives_the_loss_of_a_region() {
-    let _machine = MachineLock::alone();
+async fn nightly_the_cluster_survives_the_loss_of_a_region() {
+    simulate!();
     let Some((_wan, mut cluster)) = Wan::with_cluster().await else { return };
     let leader = cluster.leader_of(GLOBAL).await;
     let lost = cluster.region_of(leader).to_owned();
@@ -78,14 +78,14 @@ async fn timed_the_cluster_survives_the_loss_of_a_region() {
         "loss: lost {lost}, the global leader's region: global gap {gap:.2?}, round trip {} ms",
         wan::ROUND_TRIP_MS
     );
-    assert!(gap <= GLOBAL_GAP_MAX, "the global resource granted nothing for {gap:.0?}");
+    assert!(gap <= bound(GLOBAL_GAP_MAX), "the global resource granted nothing for {gap:.0?}");
     for (load, region) in locals.into_iter().zip(surviving) {
         let history = load.stop().await;
         history.assert_no_failures();
         history.assert_within_limits(LIMITS);
         let gap = history.longest_gap(killed_at, resumed);
         println!("loss: {region}: longest gap {gap:.0?}");
-        assert!(gap <= LOCAL_GAP_MAX, "the loss stalled {region} for {gap:.0?}");
+        assert!(gap <= bound(LOCAL_GAP_MAX), "the loss stalled {region} for {gap:.0?}");
     }
     cluster.assert_converged_in(GLOBAL, &[1, 2, 3, 4, 5, 6, 7, 8, 9]).await;
 }

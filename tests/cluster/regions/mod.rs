@@ -1,6 +1,6 @@
 //! Clusters that span regions, with regional and global resources.
 //!
-//! `wan` builds the network: one namespace per region, with latency and partitions between them.
+//! `wan` builds the network: three regions, with latency and partitions between them.
 
 mod bills;
 mod cancel;

@@ -1,13 +1,13 @@
 //! The checks of money compare with the definition in the region that owns it.
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::{EU, US, local_regions};
-use crate::machine_lock::MachineLock;
 
 #[tokio::test]
 async fn a_node_of_another_region_leaves_the_check_to_the_owner() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let (node, path) = (cluster.at(1), "/v1/resources/far");
     let cap = |quota: Value| {

@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use ratequeue_test_clock::{bound, simulate};
 use serde_json::json;
 
 use super::wan::{GLOBAL_ELECTION_MAX_MS, ROUND_TRIP_MS, Wan};
@@ -13,7 +14,6 @@ use super::{ENTRY_NODES, REGIONS};
 use crate::cluster::{Cluster, GLOBAL, assert_success};
 use crate::harness::{ApiResponse, concurrency, eventually};
 use crate::load::{History, Limits, Load, median};
-use crate::machine_lock::MachineLock;
 
 /// The number of grants per regional resource during a full partition. A debug build gets fewer
 /// than `cargo test --release`, because its nine nodes would take minutes on a small machine.
@@ -30,8 +30,7 @@ const GLOBAL_LIMITS: Limits = Limits { slots: 5, rate: 20, window: Duration::fro
 const IN_FLIGHT_MAX: Duration = Duration::from_millis(1_000);
 /// The time after which a node has detected the partition, and rejects every request quickly.
 const DETECTION_TIME: Duration = Duration::from_millis(GLOBAL_ELECTION_MAX_MS * 4);
-/// One election timeout, doubled for a machine that is busy with the workers of all regions. The
-/// test prints the measured latencies.
+/// Two election timeouts. The test prints the measured latencies.
 const LATENCY_MAX: Duration = Duration::from_millis(GLOBAL_ELECTION_MAX_MS * 2);
 
 /// Creates a resource in each region, and starts workers on it that use that region's nodes.
@@ -66,7 +65,7 @@ async fn assert_no_quorum(request: impl Future<Output = ApiResponse>) -> Duratio
     response.problem(503, "no-quorum");
     let latency = start.elapsed();
     assert!(
-        latency <= LATENCY_MAX,
+        latency <= bound(LATENCY_MAX),
         "the no-quorum response took {latency:.0?}: {}",
         response.request
     );
@@ -136,8 +135,8 @@ fn assert_only_expected_failures(history: &History) {
 }
 
 #[tokio::test]
-async fn timed_fully_partitioned_regions_serve_their_own_resources() {
-    let _machine = MachineLock::alone();
+async fn nightly_fully_partitioned_regions_serve_their_own_resources() {
+    simulate!();
     let Some((wan, cluster)) = Wan::with_cluster().await else { return };
     let locals = local_loads(&cluster).await;
     let global = global_load(&cluster).await;
@@ -184,8 +183,8 @@ async fn timed_fully_partitioned_regions_serve_their_own_resources() {
 }
 
 #[tokio::test]
-async fn timed_global_resources_stay_available_on_the_majority_side() {
-    let _machine = MachineLock::alone();
+async fn nightly_global_resources_stay_available_on_the_majority_side() {
+    simulate!();
     let Some((wan, cluster)) = Wan::with_cluster().await else { return };
     let locals = local_loads(&cluster).await;
     let global = global_load(&cluster).await;
@@ -236,8 +235,8 @@ async fn timed_global_resources_stay_available_on_the_majority_side() {
 /// The old global leader keeps sending heartbeats within its region. Its neighbors must not
 /// conclude that they can serve more than it can.
 #[tokio::test]
-async fn timed_an_isolated_global_leader_keeps_serving_its_region() {
-    let _machine = MachineLock::alone();
+async fn nightly_an_isolated_global_leader_keeps_serving_its_region() {
+    simulate!();
     let Some((wan, cluster)) = Wan::with_cluster().await else { return };
     let region = cluster.region_of(1);
     for group in [GLOBAL, region] {

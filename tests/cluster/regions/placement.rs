@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use ratequeue_test_clock::simulate;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{AP, ENTRY_NODES, EU, REGIONS, US, local_regions, nine_nodes};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, stdout};
 use crate::harness::{ApiResponse, concurrency, eventually, run};
-use crate::machine_lock::MachineLock;
 
 /// Creates a resource with two slots in `placement`, through node `at`.
 async fn create_in(cluster: &Cluster, at: u64, name: &str, placement: &str) -> ApiResponse {
@@ -20,7 +20,7 @@ async fn create_in(cluster: &Cluster, at: u64, name: &str, placement: &str) -> A
 
 #[tokio::test]
 async fn a_resource_is_acquired_through_any_node_right_after_it_was_created() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = nine_nodes().await;
     for (nth, placement) in [EU, US, AP, GLOBAL].into_iter().enumerate() {
         for node in ENTRY_NODES {
@@ -58,7 +58,7 @@ async fn a_resource_is_acquired_through_any_node_right_after_it_was_created() {
 
 #[tokio::test]
 async fn every_lease_operation_works_from_another_region() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = nine_nodes().await;
     for placement in [EU, GLOBAL] {
         let name = format!("in-{placement}");
@@ -99,7 +99,7 @@ async fn every_lease_operation_works_from_another_region() {
 
 #[tokio::test]
 async fn responses_name_the_serving_node_and_the_leader() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = nine_nodes().await;
     for placement in [US, GLOBAL] {
         create_in(&cluster, 1, placement, placement).await;
@@ -127,7 +127,7 @@ async fn responses_name_the_serving_node_and_the_leader() {
 
 #[tokio::test]
 async fn an_acquire_can_wait_in_the_queue_of_another_region() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = nine_nodes().await;
     for placement in [EU, GLOBAL] {
         let body = json!({"placement": placement, "limits": concurrency(1)});
@@ -153,7 +153,7 @@ async fn an_acquire_can_wait_in_the_queue_of_another_region() {
 /// the disconnect to that region.
 #[tokio::test]
 async fn a_disconnected_client_loses_its_position_in_another_region() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = nine_nodes().await;
     let body = json!({"placement": EU, "limits": concurrency(1)});
     cluster.at(1).put("/v1/resources/r", body).await.is(201);
@@ -170,7 +170,7 @@ async fn a_disconnected_client_loses_its_position_in_another_region() {
 
 #[tokio::test]
 async fn a_waiter_in_another_region_is_notified_when_its_node_stops() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = nine_nodes().await;
     let body = json!({"placement": EU, "limits": concurrency(1)});
     cluster.at(1).put("/v1/resources/r", body).await.is(201);
@@ -194,7 +194,7 @@ async fn a_waiter_in_another_region_is_notified_when_its_node_stops() {
 
 #[tokio::test]
 async fn a_limit_change_from_any_region_takes_effect_at_once() {
-    let _machine = MachineLock::shared();
+    simulate!();
 
     let cluster = nine_nodes().await;
     for placement in [EU, GLOBAL] {
@@ -224,7 +224,7 @@ async fn a_limit_change_from_any_region_takes_effect_at_once() {
 
 #[tokio::test]
 async fn a_name_has_one_placement_and_conflicts_report_it() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = nine_nodes().await;
     let unknown = json!({"placement": "mars", "limits": concurrency(1)});
     let missing = cluster
@@ -278,7 +278,7 @@ async fn a_name_has_one_placement_and_conflicts_report_it() {
 
 #[tokio::test]
 async fn a_deleted_name_is_free_for_another_placement_at_once() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = nine_nodes().await;
     let mut token = 0;
 
@@ -319,7 +319,7 @@ async fn a_deleted_name_is_free_for_another_placement_at_once() {
 
 #[tokio::test]
 async fn the_list_has_the_resources_of_all_regions_in_name_order() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = nine_nodes().await;
     let mut names = Vec::new();
     for (nth, placement) in REGIONS.into_iter().chain([GLOBAL]).cycle().take(18).enumerate() {
@@ -393,7 +393,7 @@ fn to_owned_pairs(names: &[(String, &str)]) -> Vec<(String, String)> {
 
 #[tokio::test]
 async fn a_pool_reports_its_placements_while_the_global_group_has_no_majority() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     create_in(&cluster, 1, "far", US).await;
     create_in(&cluster, 1, "near", EU).await;

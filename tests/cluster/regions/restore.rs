@@ -4,13 +4,13 @@
 use std::fs;
 use std::process::Output;
 
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::copies::{TENANTS_YAML, await_spend, cli, request};
 use super::{AP, EU, US, local_regions};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success, stdout};
 use crate::harness::{concurrency, eventually, run};
-use crate::machine_lock::MachineLock;
 
 /// The only node of its region, which stays up.
 const BYSTANDER: u64 = 4;
@@ -101,7 +101,7 @@ async fn assert_old_nodes_exit(cluster: &mut Cluster) {
 
 #[tokio::test]
 async fn a_region_returns_from_an_old_backup() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = local_regions(&[(EU, 3), (US, 1), (AP, 1)]).await;
     let client = cluster.at(BYSTANDER).clone();
     define_resources(&cluster).await;
@@ -180,7 +180,7 @@ async fn a_region_returns_from_an_old_backup() {
 
 #[tokio::test]
 async fn a_restore_stops_rather_than_drop_a_template_and_lists_those_that_return() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = local_regions(&[(US, 2), (EU, 1), (AP, 1)]).await;
     let (client, names) =
         (cluster.at(BYSTANDER).clone(), ["deleted", "kept", "renamed", "tenants"]);
@@ -233,8 +233,8 @@ async fn a_restore_stops_rather_than_drop_a_template_and_lists_those_that_return
 }
 
 #[tokio::test]
-async fn a_cluster_of_two_regions_needs_the_whole_restore() {
-    let _machine = MachineLock::shared();
+async fn nightly_a_cluster_of_two_regions_needs_the_whole_restore() {
+    simulate!();
     let mut cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let backup = back_up(&cluster).await;
     cluster.configure_node_in(EU, NEW);
@@ -246,7 +246,7 @@ async fn a_cluster_of_two_regions_needs_the_whole_restore() {
 
 #[tokio::test]
 async fn the_only_node_of_a_region_can_be_replaced() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     cluster.at(1).define("kept", json!({"placement": EU, "limits": concurrency(1)})).await;
     let lease = cluster.at(1).granted("kept", json!({"ttl_ms": 600_000})).await.id();

@@ -1,11 +1,11 @@
 //! A region without the global group reads a budget's usage from its copy.
 
+use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::copies::{await_spend, cli, request, with_tenants};
 use crate::cluster::{GLOBAL, assert_failure, assert_success};
 use crate::harness::{Client, concurrency, eventually};
-use crate::machine_lock::MachineLock;
 
 /// Returns the used units, the cap and the mark of a tenant's usage.
 async fn usage(client: &Client, tenant: &str) -> Value {
@@ -18,7 +18,7 @@ async fn usage(client: &Client, tenant: &str) -> Value {
 
 #[tokio::test]
 async fn an_isolated_region_reports_the_usage_that_it_enforces() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = with_tenants().await;
     let ap = cluster.at(3).clone();
     cluster.at(1).create_in("plain", GLOBAL, concurrency(1)).await;

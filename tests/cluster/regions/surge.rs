@@ -3,18 +3,18 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use futures::future::join_all;
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::{AP, EU, US};
 use crate::cluster::Cluster;
 use crate::harness::{Client, concurrency, eventually, slowdown};
-use crate::machine_lock::MachineLock;
 
 const CALLERS: usize = 300;
 
 #[tokio::test]
 async fn relayed_polls_go_ahead_of_a_surge_in_their_own_lane() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured_in(&[(EU, 1), (US, 1), (AP, 1)]);
     let env = slowdown(cluster.test_dir().path());
     cluster.node_mut(1).env.extend(env);

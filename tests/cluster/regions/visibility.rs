@@ -3,12 +3,12 @@
 
 use std::process::Output;
 
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::{AP, EU, US, local_regions};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success, stderr, stdout};
 use crate::harness::{eventually, rate, run};
-use crate::machine_lock::MachineLock;
 
 /// Runs a command against one node.
 async fn run_at(cluster: &Cluster, node: u64, args: &[&str]) -> Output {
@@ -23,7 +23,7 @@ async fn apply(cluster: &Cluster, node: u64, yaml: &str, flags: &[&str]) -> Outp
 
 #[tokio::test]
 async fn the_commands_require_a_placement_and_print_an_inherited_one() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let (in_eu, required) = (format!("placement: \"{EU}\""), ["placement is required", EU, US]);
     let template = ["template", "create", "ai", "--match", "ai/*", "--rate", "9/1m"];
@@ -53,7 +53,7 @@ async fn the_commands_require_a_placement_and_print_an_inherited_one() {
 
 #[tokio::test]
 async fn apply_continues_past_a_lost_region() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     let file = |quota: u64| {
         let rule = |region: &str| format!("rate: {quota}/1m, placement: {region}");
@@ -76,7 +76,6 @@ async fn apply_continues_past_a_lost_region() {
 
 #[tokio::test]
 async fn doctor_finds_a_resource_that_is_mostly_used_from_another_region() {
-    let _machine = MachineLock::shared();
     let cluster = local_regions(&[(EU, 1), (US, 1), (AP, 1)]).await;
     let template =
         ["template", "create", "ai", "--match", "ai/*", "--rate", "900/1m", "--placement", EU];
@@ -106,7 +105,7 @@ async fn doctor_finds_a_resource_that_is_mostly_used_from_another_region() {
 /// cluster. A PUT or PATCH warns if a limit's window is no longer than that delay.
 #[tokio::test]
 async fn a_put_warns_if_a_global_limits_window_is_within_the_delivery_delay() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = Cluster::configured_in(&[(EU, 1), (US, 1)]);
     cluster.global = "[global]\nround_trip_ms = 100\n".to_owned();
     cluster.write();

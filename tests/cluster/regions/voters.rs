@@ -1,16 +1,16 @@
 //! The global voters of three regions with three nodes each.
 
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::{AP, US, nine_nodes};
 use crate::cluster::{GLOBAL, assert_success};
 use crate::harness::{eventually, rate};
-use crate::machine_lock::MachineLock;
 use crate::voters::{advises_rebalance, voters};
 
 #[tokio::test]
 async fn a_new_cluster_survives_the_loss_of_a_node_and_then_of_another_region() {
-    let _machine = MachineLock::shared();
+    simulate!();
     let mut cluster = nine_nodes().await;
     assert!(!advises_rebalance(&cluster).await);
     let body = json!({"placement": GLOBAL, "limits": rate(1_000, 60_000)});

@@ -1,10 +1,12 @@
 //! Nine nodes in three regions, on a network with latency and partitions between the regions.
-//! `tests/testnet/net.py` builds the network, and requires root, python3 and nftables.
+//! On the virtual clock, the simulator is that network. On the real clock, `tests/testnet/net.py`
+//! builds it, which requires root, python3 and nftables.
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
+use ratequeue_test_clock::is_virtual;
 use serde_json::Value;
 
 use super::REGIONS;
@@ -23,7 +25,25 @@ pub const GLOBAL_ELECTION_MAX_MS: u64 = 900;
 /// The emulated network. Dropping it tears it down.
 #[derive(Debug)]
 pub struct Wan {
-    tag: String,
+    /// Names the network namespaces. The simulator needs none.
+    tag: Option<String>,
+}
+
+/// Returns a region's number in `net.py` and in the simulator.
+fn number(region: &str) -> usize {
+    REGIONS.iter().position(|name| *name == region).unwrap() + 1
+}
+
+/// Calls a function of the simulator for both directions of each link that `is_chosen` selects.
+fn set_links(function: &str, value: u64, is_chosen: impl Fn([&str; 2]) -> bool) {
+    let links = REGIONS.into_iter().flat_map(|from| REGIONS.map(|to| [from, to]));
+    let links =
+        links.filter(|&[from, to]| from != to && (is_chosen([from, to]) || is_chosen([to, from])));
+    let calls = links.map(|link| link.map(number));
+    let calls =
+        calls.map(|[from, to]| format!("ctypes.CDLL(None).{function}({from}, {to}, {value})"));
+    let program = format!("import ctypes; {}", calls.collect::<Vec<_>>().join("; "));
+    assert!(Command::new("python3").args(["-S", "-c", &program]).status().unwrap().success());
 }
 
 /// Runs `net.py`, and returns its stdout, or its stderr if it fails.
@@ -47,11 +67,28 @@ impl Wan {
 
     /// Like [`Wan::with_cluster`], without starting the nodes.
     pub fn with_nodes() -> Option<(Self, Cluster)> {
+        let (wan, mut cluster) = if is_virtual() { Self::simulated() } else { Self::real()? };
+        cluster.global = GLOBAL_SECTION.to_owned();
+        cluster.write();
+        Some((wan, cluster))
+    }
+
+    fn simulated() -> (Self, Cluster) {
+        let mut cluster = Cluster::configured_in(&REGIONS.map(|region| (region, 3)));
+        for id in 1..=9 {
+            let region = number(cluster.region_of(id));
+            cluster.node_mut(id).env.push(("MACHINE_NODE", region.to_string()));
+        }
+        set_links("machine_delay", ROUND_TRIP_MS * 1_000 / 2, |_| true);
+        (Self { tag: None }, cluster)
+    }
+
+    fn real() -> Option<(Self, Cluster)> {
         let pid = std::process::id().to_string();
-        let wan = Self { tag: format!("rw{pid}") };
+        let tag = format!("rw{}", rustix::thread::gettid().as_raw_nonzero());
+        let wan = Self { tag: Some(tag.clone()) };
         let round_trip = ROUND_TRIP_MS.to_string();
-        let args =
-            ["up", "--tag", &wan.tag, "--regions", "3", "--nodes", "3", "--rtt-ms", &round_trip];
+        let args = ["up", "--tag", &tag, "--regions", "3", "--nodes", "3", "--rtt-ms", &round_trip];
 
         let layout = match net(&[&args[..], &["--until-pid", &pid]].concat()) {
             Ok(layout) => layout,
@@ -80,39 +117,44 @@ impl Wan {
             }
         }
 
-        let mut cluster = Cluster::of("test", nodes[0].2.http.ip(), nodes);
-        cluster.global = GLOBAL_SECTION.to_owned();
-        cluster.write();
-        Some((wan, cluster))
+        Some((wan, Cluster::of("test", nodes[0].2.http.ip(), nodes)))
+    }
+
+    /// Cuts or heals the chosen links: in the simulator, or else by this command of `net.py`.
+    fn set_cut(&self, is_cut: bool, command: &[&str], is_chosen: impl Fn([&str; 2]) -> bool) {
+        match &self.tag {
+            Some(tag) => _ = net(&[command, &["--tag", tag]].concat()).unwrap(),
+            None => set_links("machine_cut", is_cut.into(), is_chosen),
+        }
     }
 
     /// Partitions a region from all others by dropping its packets.
     pub fn cut(&self, region: &str) {
-        let number = REGIONS.iter().position(|name| *name == region).unwrap() + 1;
-        net(&["cut", "--tag", &self.tag, &number.to_string()]).unwrap();
+        self.set_cut(true, &["cut", &number(region).to_string()], |link| link.contains(&region));
     }
 
     /// Drops the packets between two regions. Both still reach the third.
     pub fn cut_link(&self, regions: [&str; 2]) {
-        let number = |region| REGIONS.iter().position(|name| *name == region).unwrap() + 1;
         let [one, other] = regions.map(|region| number(region).to_string());
-        net(&["cut-link", "--tag", &self.tag, &one, &other]).unwrap();
+        self.set_cut(true, &["cut-link", &one, &other], |link| link == regions);
     }
 
     /// Partitions all regions from each other.
     pub fn cut_all(&self) {
-        net(&["cut", "--tag", &self.tag, "all"]).unwrap();
+        self.set_cut(true, &["cut", "all"], |_| true);
     }
 
     /// Reconnects all regions.
     pub fn heal(&self) {
-        net(&["heal", "--tag", &self.tag]).unwrap();
+        self.set_cut(false, &["heal"], |_| true);
     }
 }
 
 impl Drop for Wan {
     fn drop(&mut self) {
-        if let Err(error) = net(&["down", "--tag", &self.tag]) {
+        if let Some(tag) = &self.tag
+            && let Err(error) = net(&["down", "--tag", tag])
+        {
             eprintln!("{error}");
         }
     }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use ratequeue_api::client::{Client, ClientError, EventMessage, EventReader, EventsRequest};
 use ratequeue_api::event::EventKind;
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::{EU, US, local_regions};
 use crate::harness::concurrency;
-use crate::machine_lock::MachineLock;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -29,7 +29,7 @@ async fn kinds(events: &mut EventReader, count: usize) -> Vec<EventKind> {
 
 #[tokio::test]
 async fn events_of_another_region_are_streamed_and_its_loss_is_reported() {
-    let _machine = MachineLock::shared();
+    simulate!();
     // Node 1 is the only node of EU, and node 2 the only node of US.
     let mut cluster = local_regions(&[(EU, 1), (US, 1)]).await;
     let body = json!({"placement": EU, "limits": concurrency(1)});

@@ -9,12 +9,12 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::{EU, US, local_regions};
 use crate::cluster::{Cluster, assert_success};
 use crate::harness::{Client, eventually, ratequeue_command};
-use crate::machine_lock::MachineLock;
 
 /// The template's cap, in millionths. A unit of load costs one millionth.
 const CAP: u64 = 10_000_000;
@@ -112,7 +112,6 @@ async fn with_regional_caps(tenants: u64) -> Cluster {
 }
 
 async fn move_caps(tenants: u64) {
-    let _machine = MachineLock::shared();
     let (cluster, traffic) = (with_regional_caps(tenants).await, Traffic::default());
     let client = cluster.at(1);
     let operator = async {
@@ -176,10 +175,12 @@ async fn move_caps(tenants: u64) {
 
 #[tokio::test]
 async fn caps_become_worldwide_under_load() {
+    simulate!();
     move_caps(200).await;
 }
 
 #[tokio::test]
-async fn ten_thousand_caps_become_worldwide_under_load() {
+async fn nightly_ten_thousand_caps_become_worldwide_under_load() {
+    simulate!();
     move_caps(10_000).await;
 }

@@ -2,6 +2,7 @@
 //!
 //! Node 2 is the server, node 1 is a well-behaved client, and the misbehaving raw peer is node 7.
 
+use ratequeue_test_clock::simulate;
 use tokio::io::AsyncWriteExt;
 
 use super::super::frame::{Batch, Kind};
@@ -177,6 +178,7 @@ async fn an_invalid_frame_with_a_valid_checksum_closes_the_connection() {
 
 #[tokio::test]
 async fn a_client_rejects_corrupt_responses() {
+    simulate!();
     let (node1, listener) = (start(1, echo()).await, listener().await);
     node1.set_peer(2, listener.local_addr().unwrap().to_string());
 

@@ -1,6 +1,7 @@
 //! The outcome of requests when a peer restarts, fails or moves, and at shutdown.
 
 use futures::future::join_all;
+use ratequeue_test_clock::{bound, simulate};
 
 use super::raw::{Raw, listener};
 use super::*;
@@ -34,6 +35,7 @@ async fn requests_resume_after_the_peer_restarts_or_is_replaced() {
 
 #[tokio::test]
 async fn requests_to_a_dead_peer_fail_fast_with_a_known_outcome() {
+    simulate!();
     let (node1, node2) = start_pair(echo()).await;
     assert!(call(&node1, Channel::Forward, "x").await.is_ok());
     node2.shutdown().await;
@@ -49,7 +51,7 @@ async fn requests_to_a_dead_peer_fail_fast_with_a_known_outcome() {
         "{results:?}"
     );
     assert!(
-        started.elapsed() < Duration::from_millis(500),
+        started.elapsed() < bound(Duration::from_millis(500)),
         "requests to a dead peer must fail fast"
     );
 }
@@ -152,6 +154,7 @@ async fn a_shutdown_ends_every_task_and_call() {
 
 #[tokio::test]
 async fn dropping_the_last_handle_ends_the_link() {
+    simulate!();
     let (node1, node2) = start_pair(echo()).await;
     let clone = node1.clone();
     assert!(call(&node1, Channel::Log, "x").await.is_ok());

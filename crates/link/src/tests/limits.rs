@@ -1,5 +1,7 @@
 //! Limits on frame sizes, queues, connections and handshake time.
 
+use ratequeue_test_clock::{bound, simulate};
+
 use super::super::hello::{Message, RefusalCode};
 use super::raw::{Raw, hello_from, requests};
 use super::*;
@@ -98,6 +100,7 @@ async fn bytes_in_flight_are_bounded() {
 
 #[tokio::test]
 async fn responses_to_a_peer_that_does_not_read_are_bounded() {
+    simulate!();
     let handled = Arc::new(std::sync::atomic::AtomicUsize::new(0));
     let count = Arc::clone(&handled);
     let large = Bytes::from(vec![0; 256 * 1024 - 100]);
@@ -167,6 +170,7 @@ async fn a_node_has_one_connection_per_channel() {
 
 #[tokio::test]
 async fn a_connection_without_a_handshake_is_evicted_or_times_out() {
+    simulate!();
     let (node1, node2) = start_pair(echo()).await;
     let mut idle_connections = Vec::new();
     let started = Instant::now();
@@ -181,7 +185,7 @@ async fn a_connection_without_a_handshake_is_evicted_or_times_out() {
     }
 
     assert!(
-        started.elapsed() < caps::HANDSHAKE_TIME_MAX / 2,
+        started.elapsed() < bound(caps::HANDSHAKE_TIME_MAX / 2),
         "the oldest connections must be evicted before they time out"
     );
 
@@ -190,12 +194,13 @@ async fn a_connection_without_a_handshake_is_evicted_or_times_out() {
         raw.closed().await;
     }
 
-    assert!(started.elapsed() < caps::HANDSHAKE_TIME_MAX + Duration::from_secs(1));
+    assert!(started.elapsed() < bound(caps::HANDSHAKE_TIME_MAX + Duration::from_secs(1)));
     assert_eq!(node2.connections(), 1);
 }
 
 #[tokio::test]
 async fn a_trickled_handshake_times_out() {
+    simulate!();
     let node2 = start(2, echo()).await;
     let hello = super::super::hello::encode(&Message::Hello(hello_from(1, 2, Channel::Log)));
     let mut raw = Raw::open(&node2).await;
@@ -208,7 +213,7 @@ async fn a_trickled_handshake_times_out() {
         {
             break;
         }
-        assert!(started.elapsed() < caps::HANDSHAKE_TIME_MAX + Duration::from_secs(1));
+        assert!(started.elapsed() < bound(caps::HANDSHAKE_TIME_MAX + Duration::from_secs(1)));
     }
     assert_eq!(node2.connections(), 0);
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use ratequeue_test_clock::simulate;
 use ratequeue_tls::issue::{Authority, Issued, authority};
 use ratequeue_tls::{Certificates, Clients, Files, PortTls};
 use tempfile::TempDir;
@@ -187,6 +188,7 @@ async fn a_health_check_of_the_port_is_not_a_failed_handshake() {
 
 #[tokio::test]
 async fn a_stalled_tls_handshake_times_out() {
+    simulate!();
     let node2 = Cluster::new("demo").start(2, echo()).await;
     let mut raw = raw::Raw::open(&node2).await;
     // The first three bytes of a TLS handshake record: its type and version.

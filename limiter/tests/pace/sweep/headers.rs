@@ -127,7 +127,7 @@ fn a_longer_limit_that_the_headers_omit_costs_little_throughput() {
 }
 
 #[test]
-fn a_token_quota_that_the_headers_omit_is_detected() {
+fn nightly_a_token_quota_that_the_headers_omit_is_detected() {
     sweep("an omitted quota of tokens", |scenario, dice| {
         let tokens_bind = scenario.capacity() < scenario.provider.quotas[0];
         tokens_bind.then_some(())?;

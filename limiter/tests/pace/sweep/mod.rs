@@ -112,7 +112,7 @@ fn saturate(scenario: &mut Scenario, dice: &mut Dice) {
 }
 
 #[test]
-fn the_pace_converges_on_the_real_quota_despite_noise() {
+fn nightly_the_pace_converges_on_the_real_quota_despite_noise() {
     sweep("saturated, with noise", |scenario, dice| {
         saturate(scenario, dice);
         let without_noise = scenario.limited(MINUTES);

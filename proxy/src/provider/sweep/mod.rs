@@ -73,7 +73,7 @@ fn slow_a_provider_that_counts_only_the_prompt_causes_no_wait() {
 }
 
 #[test]
-fn slow_a_provider_that_reserves_max_tokens_is_saturated_with_few_rejections() {
+fn nightly_a_provider_that_reserves_max_tokens_is_saturated_with_few_rejections() {
     check_seeds("a provider that reserves max_tokens", SEEDS, |dice| {
         let demand = dice.log_uniform(1.3..3.0);
         let scenario = Scenario { from: 0.0, ..draw(dice, true, demand) };

@@ -119,7 +119,7 @@ fn run_sequences(first_seed: u64) {
 }
 
 #[test]
-fn slow_one_slot_stays_intact_with_odd_seeds() {
+fn nightly_one_slot_stays_intact_with_odd_seeds() {
     run_sequences(1);
 }
 

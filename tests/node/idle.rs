@@ -7,10 +7,9 @@ use crate::harness::{Client, Node, concurrency, eventually, rate, sleep_until};
 use serde_json::json;
 
 const MEASUREMENT_TIME: Duration = Duration::from_secs(5);
-/// The CPU time that an idle node may use, even in a debug build: 1.5% of one core. The same binary
-/// uses anywhere from 20 to 40 ms on similar machines, so the number of wakeups is the more
-/// reliable test of idleness.
-const CPU_MAX: Duration = Duration::from_millis(75);
+/// A tenth of one core. This only detects a thread that spins, which needs no wakeups.
+/// `scripts/bench/promises.py` measures the CPU time of an idle node.
+const CPU_MAX: Duration = Duration::from_millis(500);
 /// The maximum number of wakeups of all threads.
 const WAKEUPS_MAX: u64 = 200;
 
@@ -78,7 +77,6 @@ async fn run_workload(client: &Client) {
 
 #[tokio::test]
 async fn an_idle_node_does_nothing() {
-    let _alone = super::ALONE.lock().await;
     let node = Node::start().await;
     run_workload(&node.client).await;
     // Check that the counters work, because zeros would pass the bounds below.

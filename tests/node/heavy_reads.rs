@@ -6,8 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 #[test]
-fn heavy_readers_are_served_and_cause_no_leader_change() {
-    let _alone = super::ALONE.blocking_lock();
+fn slow_heavy_readers_are_served_and_cause_no_leader_change() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/bench/heavy-reads.py");
     let mut command = Command::new("python3");
     command.arg(script).args([
