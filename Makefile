@@ -36,8 +36,11 @@ setup-lint: ## Check the prerequisites of lint
 setup-system: ## Install the prerequisites of test-system (needs root)
 	@scripts/setup.sh system
 
-# Another name for setup-test.
-setup-sdk: setup-test
+install-tests: setup-test ## Install the Python and npm packages of the tests, inside the checkout
+	scripts/venv.sh
+	sdk/python/install.sh
+	sdk/typescript/check.sh build
+	dashboard/install.sh
 
 run: setup ## Build and start one node: HTTP=127.0.0.1:7600 DATA=ratequeue-data
 	@scripts/build.sh
@@ -53,13 +56,10 @@ cluster: setup ## Build and start three local nodes: CONFIG=cluster-configs/one-
 debug-build: setup-test ## Build the server that the tests use, as target/debug/ratequeue
 	$(CARGO) build --workspace --locked
 
-test-build: debug-build ## Compile the Rust tests without running them
-	scripts/test.sh build
-
 release-build: setup ## Build target/release/ratequeue, for production and for measurements
 	$(CARGO) build --release --locked
 
-##@ Tier 1: no privileges and no long waits. The parts of `test` need `debug-build` first
+##@ Tier 1: no privileges or system packages. The parts of `test` need `debug-build` first
 
 lint: lint-sources lint-clippy ## Run the formatters, linters and type checkers, and check imports, links and mutants
 
@@ -81,11 +81,11 @@ lint-sources: setup-lint ## Run the linters that compile nothing
 lint-clippy: setup ## Run clippy
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
-test: debug-build ## Run the quick Rust, Python, TypeScript and compatibility tests
-	$(MAKE) test-rust
-	$(MAKE) test-ci
-	$(MAKE) test-python
-	$(MAKE) --jobs 2 --output-sync test-typescript test-compat test-dashboard test-docs
+test: setup-test ## Run the quick Rust, Python, TypeScript and compatibility tests, side by side
+	+@scripts/quick-tests.sh
+
+test-rust-build: ## Compile the quick Rust tests
+	scripts/test.sh quick build
 
 test-rust: ## Run the quick Rust tests and the doctests
 	scripts/test.sh quick
@@ -99,7 +99,7 @@ test-typescript: ## Run the TypeScript client's quick tests
 
 test-compat: ## Open the data of each release, and compare the previous release's APIs with the current ones
 	scripts/venv.sh
-	$(PYTEST) tests/compat
+	$(PYTEST) tests/compat --numprocesses 6
 
 test-dashboard: ## Run the dashboard's unit tests
 	dashboard/check.sh test
@@ -112,38 +112,25 @@ test-ci: ## Test the CI schedules, the build scripts and this list; run it after
 	scripts/venv.sh
 	$(PYTEST) tests/ci
 
-##@ Tier 2: slow tests, and those that need root. The parts of `test-system` need `setup-system debug-build` first
+##@ Tier 2: the rest of CI. The parts of `test-system` need `setup-system debug-build` first
 
-test-system: setup-system ## Run the slow tests and those that need root: clusters, disks, browser, chaos, packages
-	$(MAKE) debug-build
-	$(MAKE) test-rust-timed
-	$(MAKE) test-python-timed
-	$(MAKE) test-rust-slow
-	$(MAKE) --jobs 2 --output-sync test-chaos test-aging test-definitions test-readme test-sim lint-extra lint-dependencies
-	$(MAKE) --jobs 2 --output-sync test-python-slow test-typescript-slow
-	$(MAKE) test-billing
-	$(MAKE) --jobs 2 --output-sync test-browser test-packages test-empty-cache
+test-system: setup-system debug-build ## Run the slow tests and those that need root, one suite at a time
+	$(MAKE) --keep-going test-rust-slow-build test-rust-slow test-chaos test-sim test-billing test-browser test-readme \
+	  test-python-slow test-typescript-slow test-definitions lint-extra lint-dependencies
 
 test-core: setup ## Run the limiter's tests, with its model and simulations, and the log verifier's; needs no root
 	$(CARGO) test --locked --package ratequeue-limiter
 	$(CARGO) test --locked --package ratequeue-proxy --lib ::sweep::
 	$(CARGO) test --locked --package ratequeue --lib verify_log
 
-test-rust-timed: ## Run the Rust tests that need an idle machine
-	scripts/test.sh timed
+test-rust-slow-build: ## Compile all Rust tests
+	scripts/test.sh system build
 
 test-rust-slow: ## Run the slow Rust tests: clusters, crashes, the limiter's model and simulations
 	scripts/test.sh system
 
 test-chaos: ## Run three short chaos scenarios; chaos-night runs all
 	scripts/chaos/run --scenario cuts --scenario power --scenario regions --seed 1 --seconds 12 --binary target/debug/ratequeue
-
-test-full-disk: ## Fill the disks of running nodes; part of test-rust-slow
-	$(CARGO) test --workspace --locked --test server bad_input::disk::
-
-test-aging: ## Check that the checkpoint files follow the state, in one short run
-	scripts/venv.sh
-	$(PYTEST) tests/aging -k short
 
 test-definitions: ## Compare random edits of definitions with a naive model, in one short run
 	scripts/venv.sh
@@ -152,7 +139,7 @@ test-definitions: ## Compare random edits of definitions with a naive model, in 
 test-readme: ## Run the README, the tutorial and the manual's slow examples
 	scripts/readme.py
 	sdk/python/install.sh
-	$(PYTEST_DOCS) -m slow --numprocesses 6
+	$(PYTEST_DOCS) -m slow
 
 test-sim: ## Test the chaos checker, and run a few simulations and one surge
 	scripts/chaos/checker/selftest.py
@@ -176,9 +163,6 @@ lint-extra: ## Check the alert rules, manifests and workflows
 	scripts/check/deploy.py
 	scripts/check/workflows.sh
 
-test-python-timed: ## Run the Python tests that need an idle machine
-	sdk/python/check.sh timed
-
 test-python-slow: ## Run the Python client's slow tests
 	sdk/python/check.sh slow
 
@@ -187,38 +171,18 @@ test-typescript-slow: ## Run the TypeScript client's slow tests
 
 test-billing: ## Compare the bill with a provider's ledger: each kind of request, and one short run of faults
 	sdk/python/install.sh
-	sdk/typescript/check.sh prepare
 	$(PYTEST_BILLING) -k short
 
-test-browser: ## Test the dashboard in Chromium; test-release adds the slow tests
-	dashboard/e2e.sh --grep-invert @release
-
-test-packages: ## Build and test the tarball, image, Debian package and wheels
-	scripts/dist/build.sh --quick
-	scripts/dist/check.sh
-	scripts/dist/check-wheels.sh
-
-test-empty-cache: ## Assemble the image with an empty Cargo cache
-	scripts/dist/check-empty-cache.sh
+test-browser: ## Test the dashboard in Chromium; test-release adds the long tests
+	dashboard/e2e.sh --grep-invert @nightly
 
 check: ## Run what CI runs: lint, test and test-system, overlapped (needs root)
 	.ci/run
 
-##@ Tier 3: before a release, and after a change to packaging
-
-test-release: setup-system ## Test the packages and the npm tarball, and run the long tests that CI leaves out
-	$(MAKE) debug-build
-	scripts/test.sh release
-	sdk/python/check.sh release
-	sdk/typescript/check.sh package
-	dashboard/e2e.sh --grep @release
-	$(MAKE) test-packages
-	RATEQUEUE_BINARY=$(CURDIR)/target/dist/image/ratequeue dashboard/e2e.sh
-
-##@ Tier 4: long runs
+##@ Tier 3: nightly, and before a release
 
 # .github/workflows/nightly.yml runs each of these targets as a job.
-NIGHTLY = test-release lint-docs test-install test-order test-frameworks test-differential test-workerd test-wan test-upgrade test-previous test-kubernetes test-monitoring test-pace test-distance test-availability test-overload aging billing definitions sim fuzz members chaos-night mutants
+NIGHTLY = test-release test-clocks lint-docs test-install test-order test-frameworks test-differential test-workerd test-wan test-upgrade test-previous test-kubernetes test-monitoring test-pace test-distance test-availability test-overload aging billing definitions sim fuzz members chaos-night mutants
 
 nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
 	$(MAKE) --keep-going $(NIGHTLY)
@@ -226,6 +190,26 @@ nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzz
 # For nightly.yml.
 nightly-targets:
 	@echo $(NIGHTLY)
+
+test-release: setup-system debug-build ## Test the packages and the npm tarball, and run the long tests that CI leaves out
+	scripts/test.sh nightly
+	sdk/python/check.sh nightly
+	sdk/typescript/check.sh package
+	dashboard/e2e.sh --grep @nightly
+	$(MAKE) test-packages
+	RATEQUEUE_BINARY=$(CURDIR)/target/dist/image/ratequeue dashboard/e2e.sh
+
+test-packages: debug-build ## Build and test the tarball, image, Debian package and wheels, also with an empty Cargo cache
+	scripts/dist/build.sh --quick
+	scripts/dist/check.sh
+	scripts/dist/check-wheels.sh
+	scripts/dist/check-empty-cache.sh
+
+CLOCK_SUITES = test-rust test-rust-slow test-python test-python-slow test-typescript test-typescript-slow
+
+test-clocks: setup-system debug-build ## Run the simulated tests with a new seed or SEED=n, and then on the real clock
+	RATEQUEUE_TEST_SEED=$(or $(SEED),$$(date +%s)) $(MAKE) $(CLOCK_SUITES)
+	RATEQUEUE_TEST_CLOCK=real $(MAKE) $(CLOCK_SUITES)
 
 lint-docs: ## Check the links in the Rust documentation
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --locked --no-deps --document-private-items
@@ -294,11 +278,11 @@ test-overload: debug-build ## Take slowed nodes above their capacity and back, w
 
 aging: release-build ## Take a node through 900 simulated days, and check that nothing keeps growing
 	scripts/venv.sh
-	RATEQUEUE_BIN=target/release/ratequeue $(PYTEST) -rP tests/aging -k long
+	RATEQUEUE_BIN=target/release/ratequeue $(PYTEST) -rP tests/aging
 
 billing: debug-build ## Compare the bill with a provider's ledger, in bursts and under every ending and fault: SEEDS=20 (needs root)
 	sdk/python/install.sh
-	sdk/typescript/check.sh prepare
+	sdk/typescript/check.sh build
 	RATEQUEUE_BILLING_SEED=$(or $(SEED),1) RATEQUEUE_BILLING_SEEDS=$(or $(SEEDS),20) $(PYTEST_BILLING) -k long --numprocesses 3
 
 definitions: debug-build ## Compare random edits of definitions with a naive model: SEEDS=200

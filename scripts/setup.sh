@@ -106,7 +106,8 @@ need_shellcheck() {
 }
 
 need_browser() {
-  [ -n "${CHROMIUM:-}" ] || command -v chromium >/dev/null || install chromium chromium
+  [ -n "${CHROMIUM:-}" ] || command -v chromium-headless-shell >/dev/null || command -v chromium >/dev/null ||
+    install chromium "$(apt-cache show chromium-headless-shell >/dev/null 2>&1 && echo chromium-headless-shell || echo chromium)"
 }
 
 # The browser tests and the provider benchmark start their own nginx.

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Runs commands as named stages and reports their durations. .ci/run sources this file.
+# Runs commands as named stages and reports their wall time and CPU time.
 #
 #   stage build make debug-build &      # runs beside the next line
 #   { stage one ./one; stage two ./two; } &
@@ -34,25 +34,24 @@ follow() {
   wait "$pid"
 }
 
+# row NAME START WALL "USER SYSTEM" RESULT: formats a row of the summary from seconds.
+row() {
+  local user system
+  read -r user system <<<"$4"
+  printf '%-18s %6s %6s %6s %5s%%  %s\n' "$1" "$(minutes "$2")" "$(minutes "$3")" \
+    "$(minutes $((user + system)))" $((100 * (user + system) / ($3 ? $3 : 1))) "$5"
+}
+
 # stage NAME COMMAND...: runs a command and records its result.
 stage() {
-  local name=$1 start=$SECONDS result=ok TIMEFORMAT=%P cpu
+  local name=$1 start=$SECONDS result=ok TIMEFORMAT='%0U %0S'
   # The directory is gone once the run has been interrupted.
   [ -d "$stages_dir" ] || exit 1
   echo "$name" >>"$stages_dir/started"
   echo "=== $name: started at $(minutes "$start")"
   { time follow "$@" || result=FAILED; } 2>"$stages_dir/$name.cpu"
-  cpu=$(tail -n 1 "$stages_dir/$name.cpu")
   echo "=== $name: $result in $(minutes $((SECONDS - start)))"
-  printf '%-18s %6s %9s %5s%%  %s\n' "$name" "$(minutes "$start")" \
-    "$(minutes $((SECONDS - start)))" "${cpu%[.,]*}" "$result" >"$stages_dir/$name.row"
-}
-
-# await_output NAME REGEX: waits until a background stage has printed a matching line, or has ended.
-await_output() {
-  until grep -qsE "$2" "$stages_dir/$1.log" || [ -z "$(jobs -pr)" ] || [ -e "$stages_dir/$1.row" ]; do
-    sleep 0.1
-  done
+  row "$name" "$start" $((SECONDS - start)) "$(tail -n 1 "$stages_dir/$name.cpu")" "$result" >"$stages_dir/$name.row"
 }
 
 passed() {
@@ -78,10 +77,10 @@ finish() {
     printf '\n=== %s failed. The end of its output:\n' "$name"
     tail -n "$stages_tail_lines" "$stages_dir/$name.log"
   done
-  printf '\n%-18s %6s %9s %6s  %s\n' stage start duration CPU result
+  printf '\n%-18s %6s %6s %6s %6s  %s\n' stage start wall CPU busy result
   for name in "${names[@]}"; do
-    cat "$stages_dir/$name.row" 2>/dev/null || printf '%-43s %s\n' "$name" KILLED
+    cat "$stages_dir/$name.row" 2>/dev/null || printf '%-47s %s\n' "$name" KILLED
   done
-  printf '%-18s %16s\n' total "$(minutes "$SECONDS")"
+  row total 0 "$SECONDS" "$(tail -qn 1 "$stages_dir"/*.cpu | awk '{ u += $1; s += $2 } END { print u, s }')" ""
   exit "$status"
 }

@@ -21,15 +21,13 @@ jobs:
           - name: lint
             targets: lint lint-extra lint-dependencies
           - name: rust
-            targets: debug-build test-rust test-rust-timed test-rust-slow test-ci
+            targets: debug-build test-rust-build test-rust test-rust-slow-build test-rust-slow test-ci
           - name: clients
             targets: >-
-              debug-build test-python test-python-timed test-python-slow test-typescript test-typescript-slow
-              test-compat test-docs test-readme test-billing test-aging test-definitions
+              debug-build install-tests test-python test-python-slow test-typescript test-typescript-slow
+              test-compat test-docs test-readme test-billing test-definitions
           - name: system
-            targets: >-
-              debug-build test-chaos test-sim test-dashboard test-browser test-packages
-              test-empty-cache
+            targets: debug-build test-chaos test-sim test-dashboard test-browser
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:

@@ -29,14 +29,10 @@ ENVIRONMENT = {name: os.environ[name] for name in ("PATH", "PYTHONPATH") if name
 """The SDKs must find no credentials, proxies or base URLs."""
 
 
-def build_typescript(directory: Path) -> Path:
-    """Compiles the worker outside the package, whose build directory other suites replace."""
-    subprocess.run(
-        [TYPESCRIPT / "node_modules/.bin/tsc", "-p", TYPESCRIPT, "--noCheck", "--outDir", directory], check=True
-    )
-    (directory / "node_modules").symlink_to(TYPESCRIPT / "node_modules")
-    (directory / "package.json").write_text('{"type": "module"}')
-    return directory / "test/billing-worker.js"
+def build_typescript() -> Path:
+    """Compiles the TypeScript worker, unless it is up to date, and returns its path."""
+    subprocess.run([TYPESCRIPT / "check.sh", "build"], check=True)
+    return TYPESCRIPT / "build/test/billing-worker.js"
 
 
 @dataclass

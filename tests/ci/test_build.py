@@ -93,4 +93,4 @@ def test_help_lists_a_dozen_targets_and_leads_to_the_rest():
     targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M))
     assert len(listed_by("help")) == 12
     assert {"run", "test", "help-all"} < listed_by("help")
-    assert targets - listed_by("help-all") == {"setup-sdk", "nightly-targets"}
+    assert targets - listed_by("help-all") == {"nightly-targets"}

@@ -36,9 +36,14 @@ def test_lanes_run_at_the_same_time(stages):
     assert summary(done) == {"read": "ok", "write": "ok"}
 
 
-def test_the_summary_has_the_duration_of_each_stage(stages):
-    minutes, seconds = re.search(r"^nap +\S+ +(\d+):(\d\d) ", stages("stage nap sleep 1; finish").stdout, re.M).groups()
-    assert int(minutes) * 60 + int(seconds) >= 1
+def test_the_summary_has_the_wall_time_and_cpu_time_of_each_stage(stages):
+    spin = "python3 -c 'import time\nwhile time.process_time() < 2: pass'"
+    done = stages(f"stage nap sleep 2 & stage spin {spin}; finish")
+    rows = re.findall(r"^(\w+) +\S+ +(\d+):(\d\d) +0:(\d\d) ", done.stdout, re.M)
+    wall = {name: int(minutes) * 60 + int(seconds) for name, minutes, seconds, _ in rows}
+    cpu = {name: int(seconds) for name, _, _, seconds in rows}
+    assert min(wall["nap"], wall["spin"]) >= 2
+    assert cpu["nap"] == 0 < cpu["spin"] == cpu["total"]
 
 
 def test_a_failure_in_a_background_lane_fails_the_run_and_repeats_its_output(stages):
@@ -65,23 +70,6 @@ def test_a_required_stage_that_has_not_passed_ends_the_run(stages, required):
     assert (done.returncode, summary(done)) == (1, {"build": "FAILED"})
 
 
-def test_await_output_returns_while_the_stage_is_still_running(stages):
-    done = stages("""
-        mkfifo pipe
-        stage first sh -c 'sleep 0.3; touch started; echo ready; cat pipe' &
-        await_output first ^ready
-        stage second sh -c 'test -e started; status=$?; echo > pipe; exit $status'
-        finish
-    """)
-    assert summary(done) == {"first": "ok", "second": "ok"}
-
-
-@pytest.mark.parametrize("command", ["false", "sh -c 'kill -KILL $PPID'"])
-def test_await_output_returns_when_the_stage_ends_without_the_line(stages, command):
-    done = stages(f"stage first {command} & await_output first ready; stage second true; finish")
-    assert (done.returncode, summary(done)["second"]) == (1, "ok")
-
-
 def test_a_background_stage_receives_sigint(stages):
     done = stages("stage interrupted sh -c 'kill -INT $$; echo ignored' & finish")
     assert "ignored" not in done.stdout
@@ -95,22 +83,24 @@ def test_a_leaked_process_does_not_block_the_run(stages, tmp_path):
         os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)
 
 
-def commands(lines):
-    return {line for line in lines if not line.startswith(("make ", "make["))}
+def commands(output):
+    """Returns the commands of a dry run, without the names of their stages and the lines of the stage runner."""
+    lines = {re.sub(r"^(\[[a-z-]+\] )+", "", line) for line in output.splitlines()}
+    runner = re.compile(r"make[ \[]|=== |stage +start |[a-z-]+ +\d+:\d\d |scripts/quick-tests.sh|\s+test-|$")
+    return {line for line in lines if not runner.match(line)}
 
 
-def test_ci_runs_exactly_the_commands_of_the_first_three_tiers():
+def test_ci_runs_exactly_the_commands_of_the_first_two_tiers():
     tiers = run("make", "--dry-run", "lint", "test", "test-system")
     ci = run(".ci/run", MAKEFLAGS="n")
     assert (tiers.returncode, ci.returncode) == (0, 0), tiers.stderr + ci.stdout
-    scheduled = commands(re.findall(r"^\[[a-z-]+\] (.*)$", ci.stdout, re.M))
-    assert scheduled == commands(tiers.stdout.splitlines()) | {"scripts/test.sh build"}
+    assert commands(ci.stdout) == commands(tiers.stdout) > {"scripts/test.sh quick", "scripts/test.sh system"}
 
 
-def test_the_hosted_jobs_together_run_exactly_the_first_three_tiers():
+def test_the_hosted_jobs_together_run_exactly_the_first_two_tiers():
     workflow = (ROOT / ".github/workflows/ci.yml").read_text()
     jobs = re.findall(r"^ {12}targets:(?: >-)?(.*(?:\n {14}.*)*)", workflow, re.M)
     hosted = run("make", "--dry-run", "setup-system", *set(" ".join(jobs).split()))
     tiers = run("make", "--dry-run", "lint", "test", "test-system")
     assert (len(jobs), hosted.returncode) == (4, 0), hosted.stderr
-    assert commands(hosted.stdout.splitlines()) == commands(tiers.stdout.splitlines())
+    assert commands(hosted.stdout) == commands(tiers.stdout)

@@ -1,0 +1,29 @@
+#!/usr/bin/env bash
+# The schedule of `make test`. Each `{ ... } &` is a lane, and only the first runs cargo.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+source scripts/stages.sh
+
+stage build make debug-build &
+{
+  stage install make install-tests
+  stage dashboard make test-dashboard
+} &
+wait
+require build install
+
+# The compiler gets the CPU time that the other tests leave.
+{
+  stage rust-build nice -n 19 make test-rust-build
+  stage rust make test-rust
+  stage ci make test-ci
+} &
+{
+  stage python make test-python
+  stage docs make test-docs
+} &
+{
+  stage typescript make test-typescript
+  stage compat make test-compat
+} &
+finish
