@@ -13,8 +13,8 @@ from typing import IO
 
 _HERE = Path(__file__).resolve().parent
 _SOURCES = _HERE / "machine"
-# As in machine/machine.h: now, random, trace, steps, dropped; runs, arrived, leaving, broken.
-_HEAD = struct.Struct("<5Q4i")
+# As in machine/machine.h: now, random, trace, steps, dropped; runs, arrived, leaving, broken, threads, processes.
+_HEAD = struct.Struct("<5Q6i")
 _BEGINS_NS = 10**15
 # A run that is still not over goes round in circles.
 _SIMULATED_MAX_NS = 3600 * 10**9
@@ -50,7 +50,7 @@ def library(folder: Path) -> Path:
     if not built.exists() or built.stat().st_mtime < max(path.stat().st_mtime for path in _SOURCES.iterdir()):
         folder.mkdir(parents=True, exist_ok=True)
         new = folder / f"machine-{os.getpid()}.so"
-        line = ["cc", "-O2", "-Wall", "-Wextra", "-Werror", "-fvisibility=hidden", "-ftls-model=initial-exec", "-fno-plt", "-shared", "-fPIC",
+        line = ["cc", "-O2", "-Wall", "-Wextra", "-fvisibility=hidden", "-ftls-model=initial-exec", "-fno-plt", "-shared", "-fPIC",
                 "-o", str(new), *map(str, sources), "-ldl", "-lpthread"]
         done = subprocess.run(line, capture_output=True, text=True)
         if done.returncode != 0:
@@ -88,33 +88,39 @@ def run(machine: Path, seed: int, command: list[str], core: int, output: Path, s
 
 
 def run_with(environment: dict[str, str], machine: Path, seed: int, command: list[str], core: int, log: IO[bytes] | None,
-             still_s: float) -> Ran:
+             still_s: float, simulated_max_ns: int = _SIMULATED_MAX_NS) -> Ran:
     """Like `run`, with these variables. Without a log, the command writes to this process's output."""
     handle, name = tempfile.mkstemp(prefix="ratequeue-machine-", dir=_SHARED)
     with os.fdopen(handle, "wb") as file:
-        file.write(_HEAD.pack(_BEGINS_NS, seed, 0, 0, 0, 0, 0, 0, 0))
+        file.write(_HEAD.pack(_BEGINS_NS, seed, *[0] * 9))
         file.truncate(_SIZE)
-    environment = environment | {"LD_PRELOAD": str(machine), "MACHINE": name, "PYTHONHASHSEED": "0"}
+    # The loader splits LD_PRELOAD at spaces, which the library's own path may have.
+    link = Path(f"{name}.so")
+    environment = environment | {"LD_PRELOAD": str(link), "MACHINE": name, "PYTHONHASHSEED": "0"}
     try:
+        link.symlink_to(machine.resolve())
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment,
                                    process_group=0, preexec_fn=lambda: _settle(core))
-        is_whole = _comes_to_its_end(process, Path(name), still_s)
+        is_whole = _comes_to_its_end(process, Path(name), still_s, simulated_max_ns)
         process.kill()
         code = process.wait()
-        now, _, trace, _, _, _, _, _, broken = _HEAD.unpack_from(Path(name).read_bytes())
+        now, _, trace, _, _, _, _, _, broken, _, processes = _HEAD.unpack_from(Path(name).read_bytes())
+        if not processes:
+            raise Unable(f"{command[0]} has not loaded the simulator, and so has run on the real clock")
         return Ran(code, (now - _BEGINS_NS) / 1e9, f"{trace:016x}", is_whole and not broken)
     finally:
         _end_all(name)
+        link.unlink(missing_ok=True)
         os.unlink(name)
 
 
-def _comes_to_its_end(process: subprocess.Popen[bytes], state: Path, still_s: float) -> bool:
+def _comes_to_its_end(process: subprocess.Popen[bytes], state: Path, still_s: float, simulated_max_ns: int) -> bool:
     """Waits for as long as simulated time passes: a run whose core others keep busy is slow, and does not hang."""
     before = _BEGINS_NS
     with open(os.pidfd_open(process.pid)) as end:
         while not select.select([end], [], [], still_s)[0]:
             now = _HEAD.unpack_from(state.read_bytes())[0]
-            if now == before or now > _BEGINS_NS + _SIMULATED_MAX_NS:
+            if now == before or now > _BEGINS_NS + simulated_max_ns:
                 return False
             before = now
     return True

@@ -86,7 +86,9 @@ class _Outside:
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
         # The other tests run while the simulation does.
         items.sort(key=_is_marked)
-        self._pending = list(filter(_is_marked, items))
+
+    def pytest_collection_finish(self, session: pytest.Session) -> None:
+        self._pending = list(filter(_is_marked, session.items))
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:

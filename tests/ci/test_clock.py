@@ -1,0 +1,43 @@
+"""The runner of simulated tests, scripts/sim/exec."""
+
+import os
+import platform
+import select
+import shutil
+import signal
+import subprocess
+import sys
+
+import pytest
+from test_stages import ROOT, run
+
+pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="the simulator needs x86-64")
+EXEC = ROOT / "scripts/sim/exec"
+
+
+def test_a_failure_has_its_status_and_says_how_to_repeat_it(tmp_path):
+    checkout = tmp_path / "a path with spaces"
+    shutil.copytree(ROOT / "scripts/sim", checkout / "scripts/sim")
+    done = run(checkout / "scripts/sim/exec", "sh", "-c", "sleep 1000; exit 3", RATEQUEUE_TEST_SEED="7")
+    assert done.returncode == 3
+    assert "failed after 1000.0" in done.stderr and "RATEQUEUE_TEST_SEED=7" in done.stderr
+
+
+def test_a_command_outside_the_simulation_does_not_pass(tmp_path):
+    (tmp_path / "main.c").write_text("int main(void) { return 0; }")
+    assert run("cc", "-static", "-o", "static", "main.c", cwd=tmp_path).returncode == 0
+    done = run(EXEC, tmp_path / "static")
+    assert done.returncode == 1 and "has not loaded the simulator" in done.stderr
+
+
+@pytest.mark.parametrize("ending", [signal.SIGHUP, signal.SIGINT, signal.SIGTERM, "the parent's death"])
+def test_no_simulated_process_outlives_its_runner(ending):
+    command = [EXEC, sys.executable, "-c", "import os\nprint(os.getpid(), flush=True)\nwhile True: pass"]
+    has_parent = isinstance(ending, str)
+    with subprocess.Popen(["sh", "-c", '"$@"; :', "sh"] * has_parent + command, stdout=subprocess.PIPE) as runner:
+        with open(os.pidfd_open(int(runner.stdout.readline()))) as simulated:
+            runner.send_signal(signal.SIGKILL if has_parent else ending)
+            has_ended = select.select([simulated], [], [], 120)[0]
+            if not has_ended:
+                signal.pidfd_send_signal(simulated.fileno(), signal.SIGKILL)
+    assert has_ended
