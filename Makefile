@@ -74,6 +74,7 @@ lint-sources: setup-lint ## Run the linters that compile nothing
 	scripts/check/mutants.sh
 	scripts/check/shell.sh
 	scripts/check/python.sh
+	cc -fsyntax-only -Wall -Wextra -Werror scripts/sim/machine/*.c
 	sdk/python/check.sh lint
 	sdk/typescript/check.sh lint
 	dashboard/check.sh lint
@@ -192,12 +193,15 @@ nightly-targets:
 	@echo $(NIGHTLY)
 
 test-release: setup-system debug-build ## Test the packages and the npm tarball, and run the long tests that CI leaves out
-	scripts/test.sh nightly
-	sdk/python/check.sh nightly
+	$(MAKE) test-long
 	sdk/typescript/check.sh package
 	dashboard/e2e.sh --grep @nightly
 	$(MAKE) test-packages
 	RATEQUEUE_BINARY=$(CURDIR)/target/dist/image/ratequeue dashboard/e2e.sh
+
+test-long: ## Run the Rust and Python tests that CI leaves out
+	scripts/test.sh nightly
+	sdk/python/check.sh nightly
 
 test-packages: debug-build ## Build and test the tarball, image, Debian package and wheels, also with an empty Cargo cache
 	scripts/dist/build.sh --quick
@@ -205,11 +209,13 @@ test-packages: debug-build ## Build and test the tarball, image, Debian package 
 	scripts/dist/check-wheels.sh
 	scripts/dist/check-empty-cache.sh
 
-CLOCK_SUITES = test-rust test-rust-slow test-python test-python-slow test-typescript test-typescript-slow
+CLOCK_SUITES = test-rust test-rust-slow test-python test-python-slow test-typescript test-typescript-slow test-docs \
+  test-readme test-definitions test-long
 
 test-clocks: setup-system debug-build ## Run the simulated tests with a new seed or SEED=n, and then on the real clock
-	RATEQUEUE_TEST_SEED=$(or $(SEED),$$(date +%s)) $(MAKE) $(CLOCK_SUITES)
-	RATEQUEUE_TEST_CLOCK=real $(MAKE) $(CLOCK_SUITES)
+	status=0; for setting in SEED=$(or $(SEED),$$(date +%s)) CLOCK=real; do \
+	  env RATEQUEUE_TEST_$$setting $(MAKE) --keep-going $(CLOCK_SUITES) || status=1; \
+	done; exit $$status
 
 lint-docs: ## Check the links in the Rust documentation
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --locked --no-deps --document-private-items

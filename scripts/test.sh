@@ -45,7 +45,7 @@ else
       "${run[@]}" "${system[@]}" -- --skip=nightly_
       exec "${run[@]}" "${quick[@]}" -- --skip=nightly_ ::slow
       ;;
-    nightly) exec "${run[@]}" "${all[@]}" -- nightly_ ;;
+    nightly) exec "${run[@]}" "${all[@]}" -- --test-threads=1 nightly_ ;;
   esac
 fi
 echo "usage: scripts/test.sh quick|system|nightly [build]" >&2
