@@ -7,9 +7,9 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{
-    Algorithm, CalendarPeriod, Change, Command, Definition, Edit, EditAttempt, Entries, LimitDraft,
-    LimitName, LimitPatch, NamePattern, Omitted, Outcome, Patch, RecordKey, Refusal, Reply,
-    ResourceName, ResourcePatch, State, caps,
+    Algorithm, CalendarPeriod, Change, Command, Definition, Edit, EditAttempt, Entries,
+    LEVEL_EDITS, LimitDraft, LimitName, LimitPatch, NamePattern, Omitted, Outcome, Patch,
+    RecordKey, Refusal, Reply, ResourceName, ResourcePatch, State, caps,
 };
 
 use super::{Group, rate, resource, units};
@@ -79,7 +79,11 @@ impl Group {
 
     /// Creates the template `crowd:*`, and puts many names under it on the plan `crowded!`.
     fn with_crowd() -> Self {
-        let mut group = Self::new();
+        Self::new().and_crowd()
+    }
+
+    fn and_crowd(self) -> Self {
+        let mut group = self;
         for key in ["crowd:*", "crowded!"] {
             group.change(key, put(key, units(), per(CalendarPeriod::Month, 10))).unwrap();
         }
@@ -234,7 +238,7 @@ fn a_follower_that_lags_ends_up_like_one_that_follows_at_once() {
 
 #[test]
 fn edits_and_own_fields_keep_their_bytes() {
-    let mut group = Group::new();
+    let mut group = Group::empty_at(LEVEL_EDITS);
     let kept = |mut change| {
         if let Change::Put { omitted, .. } = &mut change {
             *omitted = Omitted::Kept;
@@ -250,14 +254,14 @@ fn edits_and_own_fields_keep_their_bytes() {
         ("ab*", Change::Delete { force: true }),
     ];
     let commands = changes.map(|(key, change)| Command::Edit(group.edit(key, change).into()));
-    assert!(commands.iter().all(|command| command.level() == ratequeue_limiter::LEVEL_EDITS));
+    assert!(commands.iter().all(|command| command.level() == LEVEL_EDITS));
     let mut lines = format!("commands: {}\n", hex(&commands));
     assert!(group.apply(commands.into()).outcomes.iter().all(Result::is_ok));
     for (key, record) in group.state.to_records() {
         lines += &format!("{key:?}: {}\n", hex(&(key, &record)));
     }
 
-    let mut group = Group::with_crowd();
+    let mut group = Group::empty_at(LEVEL_EDITS).and_crowd();
     group.change("crowded!", set_quota(20)).unwrap();
     let records = group.state.to_records();
     for (key, record) in records.filter(|(key, _)| matches!(key, RecordKey::TemplateChange(_))) {
