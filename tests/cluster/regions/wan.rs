@@ -77,7 +77,9 @@ impl Wan {
         let mut cluster = Cluster::configured_in(&REGIONS.map(|region| (region, 3)));
         for id in 1..=9 {
             let region = number(cluster.region_of(id));
-            cluster.node_mut(id).env.push(("MACHINE_NODE", region.to_string()));
+            // As in a namespace, the node does not ask the global leader whether keys exist.
+            let env = [("MACHINE_NODE", region.to_string()), ("RATEQUEUE_AUTH", "off".to_owned())];
+            cluster.node_mut(id).env.extend(env);
         }
         set_links("machine_delay", ROUND_TRIP_MS * 1_000 / 2, |_| true);
         (Self { tag: None }, cluster)
