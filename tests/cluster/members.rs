@@ -262,8 +262,6 @@ async fn transfer_leader_and_drain_move_the_leadership() {
     simulate!();
     let loaded = cluster_under_load().await;
     for to in [1, 2, 3, 1] {
-        // A new leader transfers only to a node that has responded to it.
-        loaded.cluster.wait_caught_up(to).await;
         let output = assert_success(
             &loaded.cluster.cli(&["transfer-leader", "--to", &to.to_string()]).await,
         );
