@@ -34,10 +34,12 @@ def test_a_command_outside_the_simulation_does_not_pass(tmp_path):
 def test_no_simulated_process_outlives_its_runner(ending):
     command = [EXEC, sys.executable, "-c", "import os\nprint(os.getpid(), flush=True)\nwhile True: pass"]
     has_parent = isinstance(ending, str)
-    with subprocess.Popen(["sh", "-c", '"$@"; :', "sh"] * has_parent + command, stdout=subprocess.PIPE) as runner:
-        with open(os.pidfd_open(int(runner.stdout.readline()))) as simulated:
-            runner.send_signal(signal.SIGKILL if has_parent else ending)
-            has_ended = select.select([simulated], [], [], 120)[0]
-            if not has_ended:
-                signal.pidfd_send_signal(simulated.fileno(), signal.SIGKILL)
+    with (
+        subprocess.Popen(["sh", "-c", '"$@"; :', "sh"] * has_parent + command, stdout=subprocess.PIPE) as runner,
+        open(os.pidfd_open(int(runner.stdout.readline()))) as simulated,
+    ):
+        runner.send_signal(signal.SIGKILL if has_parent else ending)
+        has_ended = select.select([simulated], [], [], 120)[0]
+        if not has_ended:
+            signal.pidfd_send_signal(simulated.fileno(), signal.SIGKILL)
     assert has_ended
