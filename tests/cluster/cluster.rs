@@ -9,7 +9,6 @@ use std::process::Output;
 use std::time::Duration;
 
 use ratequeue_api::client;
-use ratequeue_test_clock::is_virtual;
 use serde_json::Value;
 
 use crate::addresses::{Addresses, loopback};
@@ -25,10 +24,6 @@ pub const GLOBAL: &str = "global";
 
 /// A node in the cluster file: its id, region, addresses and optional network namespace.
 pub type NodeSpec = (u64, String, Addresses, Option<String>);
-
-/// The time that the command line takes to start, which is free on the virtual clock. In that time,
-/// the leader that the previous command chose hears from its followers.
-const START_TIME: Duration = Duration::from_millis(20);
 
 /// The time for which a client retries a request.
 pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -203,9 +198,6 @@ impl Cluster {
 
     /// Runs `ratequeue cluster ARGS --cluster FILE`.
     pub async fn cli(&self, args: &[&str]) -> Output {
-        if is_virtual() {
-            tokio::time::sleep(START_TIME).await;
-        }
         let file = self.file.to_str().unwrap();
         let args: Vec<&str> = ["cluster"]
             .into_iter()

@@ -35,6 +35,7 @@ impl Group {
     /// [`ChangeError::Refused`] without an eligible voter, [`ChangeError::NotTaken`] if the target
     /// does not catch up or is not elected.
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, ChangeError> {
+        self.await_first_responses().await;
         let mut roles = self.roles();
         let leading = roles.borrow().leading;
         if leading.is_none() {
@@ -63,6 +64,23 @@ impl Group {
         let elected = timeout(self.transfer_timeout(took), elected).await;
         let is_taken = matches!(elected, Ok(Ok(role)) if role.leader == Some(to));
         is_taken.then_some(to).ok_or_else(not_taken)
+    }
+
+    /// Gives the voters one election timeout to respond to a new leader. Until a voter has responded,
+    /// the leader cannot tell it from one that is down.
+    pub async fn await_first_responses(&self) {
+        let has_heard_all = || {
+            let (status, heard) = (self.status(), self.responded_within(Duration::MAX));
+            let has_matched = |id| status.progress.get(id).is_some_and(|it| it.matched.is_some());
+            status
+                .voters
+                .keys()
+                .all(|id| *id == self.node() || heard.contains(id) && has_matched(id))
+        };
+        let is_new = || self.inner.replica.roles.age() < self.timing().election_min;
+        while self.is_leader() && is_new() && !has_heard_all() {
+            sleep(self.timing().heartbeat / 10).await;
+        }
     }
 
     /// Validates the requested target, or chooses one.

@@ -76,6 +76,24 @@ async fn a_leadership_transfer_loses_no_request() {
 }
 
 #[tokio::test]
+async fn a_new_leader_can_transfer_before_its_followers_have_responded() {
+    simulate!();
+    let cluster = start_three_nodes().await;
+    cluster.wait_for_convergence().await;
+    cluster.network.set_delay(Duration::from_millis(20));
+    let first = cluster.leader().await;
+    let [second, third] = cluster.followers(first)[..] else { panic!("not two followers") };
+
+    let onward = async {
+        eventually("the second node leads", || cluster.group(second).is_leader().then_some(()))
+            .await;
+        cluster.group(second).transfer_leadership(Some(third)).await
+    };
+    let (_, onward) = tokio::join!(cluster.group(first).transfer_leadership(Some(second)), onward);
+    assert_eq!(onward, Ok(third));
+}
+
+#[tokio::test]
 async fn a_leader_keeps_its_term_if_the_target_does_not_catch_up() {
     simulate!();
     let cluster = start_three_nodes().await;
