@@ -40,6 +40,9 @@ static void go_on(int process) {
 }
 
 static void add_process(pid_t pid) {
+  /* The kernel may have given this id to a process that has ended. */
+  int before = process_of(pid);
+  if (before >= 0) machine->process[before].pid = 0;
   int slot = machine->processes;
   if (slot < PROCESSES) machine->processes++;
   /* A full table reuses the slot of a process that has ended. */
