@@ -12,9 +12,8 @@ stage build make debug-build &
 wait
 require build install
 
-# The compiler gets the CPU time that the other tests leave.
 {
-  stage rust-build nice -n 19 make test-rust-build
+  stage rust-build make test-rust-build
   stage rust make test-rust
   stage ci make test-ci
 } &
