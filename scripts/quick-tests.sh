@@ -4,25 +4,29 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/stages.sh
 
-stage build make debug-build &
-{
-  stage install make install-tests
-  stage dashboard make test-dashboard
-} &
-wait
-require build install
-
+stage install make install-tests &
+install=$!
+stage build make debug-build
+require build
 {
   stage rust-build make test-rust-build
   stage rust make test-rust
-  stage ci make test-ci
 } &
+rust=$!
+
+wait "$install"
+require install
 {
   stage python make test-python
   stage docs make test-docs
+  stage dashboard make test-dashboard
 } &
 {
   stage typescript make test-typescript
   stage compat make test-compat
 } &
+
+# These tests run cargo too.
+wait "$rust"
+stage ci make test-ci
 finish
