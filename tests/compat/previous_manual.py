@@ -46,6 +46,8 @@ SUITES = {
     "typescript": "cd sdk/typescript && ./check.sh build && node --test build/test/recipes.test.js",
     "readme": "scripts/readme.py",
 }
+TOUR = "docs/clients/command-line.md"
+LEVEL_SHOWN = re.compile(r"1,2,3 +- +\d+$", re.M)
 INSTALLED = ["sdk/python/.venv", "sdk/typescript/node_modules", "target/readme"]
 
 
@@ -58,6 +60,9 @@ def prepare(tree: Path) -> None:
     readme.fetch_wheels()
     readme.copy(BINARY, tree)
     previous.extract(tree, *PAGES, *TESTS, "sdk/typescript/test/recipes.test.ts")
+    # A new feature level breaks no program.
+    level = LEVEL_SHOWN.findall((ROOT / TOUR).read_text())[0]
+    (tree / TOUR).write_text(LEVEL_SHOWN.sub(level, (tree / TOUR).read_text()))
     steps = upgrade_steps()
     for each in BREAKS:
         assert each.changelog in steps, f"the changelog has no step with {each.changelog!r}"
