@@ -116,6 +116,20 @@ async fn a_slow_disk_gets_no_503_at_the_deadline_in_any_region() {
 }
 
 #[tokio::test]
+async fn a_new_leader_that_is_drained_prefers_a_slow_disk_to_a_drained_node() {
+    simulate!();
+    let mut cluster = Cluster::configured(3);
+    cluster.node_mut(3).env = disk_fault_env(cluster.test_dir());
+    cluster.start().await;
+    cluster.init().await;
+    cluster.test_dir().file("slow", "120");
+    for id in ["1", "2"] {
+        assert_success(&cluster.cli(&["drain", "--id", id]).await);
+    }
+    assert_eq!([cluster.leader().await, cluster.leader_of(GLOBAL).await], [3, 3]);
+}
+
+#[tokio::test]
 async fn a_silent_region_gets_503_and_its_waiters_poll_again_once_it_returns() {
     simulate!();
     let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1)]);

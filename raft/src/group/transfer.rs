@@ -35,7 +35,6 @@ impl Group {
     /// [`ChangeError::Refused`] without an eligible voter, [`ChangeError::NotTaken`] if the target
     /// does not catch up or is not elected.
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, ChangeError> {
-        self.await_first_responses().await;
         let mut roles = self.roles();
         let leading = roles.borrow().leading;
         if leading.is_none() {
@@ -46,7 +45,7 @@ impl Group {
             return Ok(self.node());
         }
 
-        let (to, began) = (self.transfer_target(to)?, Instant::now());
+        let (to, began) = (self.await_target(to).await?, Instant::now());
         let not_taken = || ChangeError::NotTaken { to, within: began.elapsed() };
         let catching_up = timeout(self.transfer_timeout(Duration::ZERO), self.catch_up(to));
         let held = catching_up.await.map_err(|_elapsed| not_taken())??;
@@ -66,20 +65,18 @@ impl Group {
         is_taken.then_some(to).ok_or_else(not_taken)
     }
 
-    /// Gives the voters one election timeout to respond to a new leader. Until a voter has responded,
-    /// the leader cannot tell it from one that is down.
-    pub async fn await_first_responses(&self) {
-        let has_heard_all = || {
-            let (status, heard) = (self.status(), self.responded_within(Duration::MAX));
-            let has_matched = |id| status.progress.get(id).is_some_and(|it| it.matched.is_some());
-            status
-                .voters
-                .keys()
-                .all(|id| *id == self.node() || heard.contains(id) && has_matched(id))
-        };
-        let is_new = || self.inner.replica.roles.age() < self.timing().election_min;
-        while self.is_leader() && is_new() && !has_heard_all() {
+    /// Like [`Group::transfer_target`], but a new leader first gives the target one election timeout
+    /// to respond. Until then, it cannot tell that voter from one that is down.
+    async fn await_target(&self, to: Option<NodeId>) -> Result<NodeId, ChangeError> {
+        loop {
+            let target = self.transfer_target(to);
+            if target.is_ok() || self.inner.replica.roles.age() >= self.timing().election_max {
+                return target;
+            }
             sleep(self.timing().heartbeat / 10).await;
+            if !self.is_leader() {
+                return Err(self.not_leader());
+            }
         }
     }
 

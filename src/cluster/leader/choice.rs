@@ -125,9 +125,12 @@ impl Survey {
             .then_some((to, Reason::Latency))
     }
 
-    /// Returns the best other voter that is eligible.
+    /// Returns the best other voter that is eligible. If none of those is up to date, as just after
+    /// an election, it returns one that must catch up first.
     pub fn successor(&self) -> Option<NodeId> {
-        self.best(LASTING, |_, _| true).map(|(node, _)| node)
+        let best = |survey: &Self| survey.best(LASTING, |_, _| true).map(|(node, _)| node);
+        let lags = self.voters.iter().map(|voter| (*voter, 0)).collect();
+        best(self).or_else(|| best(&Self { lags, ..self.clone() }))
     }
 
     fn best(

@@ -123,7 +123,6 @@ async fn advice(node: &Node, member: &Member, group: &Group) -> Option<(NodeId, 
 }
 
 async fn survey(node: &Node, member: &Member, group: &Group) -> Survey {
-    group.await_first_responses().await;
     let mut members = member.regions.nodes();
     let own = group.members_applied();
     members.retain(|id, _| own.contains_key(id));
