@@ -23,6 +23,12 @@ def test_a_failure_has_its_status_and_says_how_to_repeat_it(tmp_path):
     assert "failed after 1000.0" in done.stderr and "RATEQUEUE_TEST_SEED=7" in done.stderr
 
 
+@pytest.mark.parametrize(("name", "value"), [("SEED", "abc"), ("SEED", "-1"), ("CLOCK", "rael")])
+def test_a_bad_variable_is_named(name, value):
+    done = run(EXEC, "true", **{f"RATEQUEUE_TEST_{name}": value})
+    assert done.returncode == 1 and done.stderr.startswith(f"sim: RATEQUEUE_TEST_{name} is '{value}'")
+
+
 def test_a_command_outside_the_simulation_does_not_pass(tmp_path):
     (tmp_path / "main.c").write_text("int main(void) { return 0; }")
     assert run("cc", "-static", "-o", "static", "main.c", cwd=tmp_path).returncode == 0

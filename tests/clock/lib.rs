@@ -72,7 +72,8 @@ pub fn ran_in_simulator() -> bool {
     print!("{stdout}{stderr}");
     assert!(
         output.status.success() && stdout.contains(" 1 passed;"),
-        "the test failed on the virtual clock. To repeat it: {} --exact {test}",
+        "the test failed on the virtual clock. To repeat it: RATEQUEUE_TEST_SEED={} {} --exact {test}",
+        env::var("RATEQUEUE_TEST_SEED").unwrap_or_else(|_| "1".to_owned()),
         binary.display()
     );
     true

@@ -131,11 +131,14 @@ class _Simulation:
         self._reports, self._output = (directory / "reports").open("x+b"), directory / "output"
         files = dict.fromkeys(str(item.path) for item in items)
         pytest_command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", f"--simulation={directory}"]
+        config = self._last.config
+        pytest_command += [f"--rootdir={config.rootpath}", f"--config-file={config.inipath}"]
+        pytest_command += [f"--tb={config.option.tbstyle}", *["--showlocals"] * config.option.showlocals]
         environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_XDIST_")}
         with self._output.open("wb") as output:
             self._process = subprocess.Popen(
                 [sys.executable, _EXEC, *pytest_command, *files],
-                cwd=self._last.config.invocation_params.dir,
+                cwd=config.invocation_params.dir,
                 env={**environment, "MACHINE_FORKS": "1"},
                 stdout=output,
                 stderr=output,
