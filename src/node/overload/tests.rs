@@ -5,6 +5,7 @@ use futures::FutureExt;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{KeyId, LaneName, ResourceName};
+use ratequeue_test_clock::simulate;
 
 use super::queue::{Decisions, Entry, Queue};
 use super::watch::{Round, Watch};
@@ -89,6 +90,7 @@ fn the_newest_request_that_has_been_read_goes_first_while_requests_miss_their_tu
 
 #[tokio::test]
 async fn the_rejections_of_a_retry_loop_together_get_one_step_for_each_step_of_another_request() {
+    simulate!();
     const STEPS: u32 = 20;
     let (turns, rejections) = (Arc::<Turns>::default(), Arc::<AtomicU32>::default());
     turns.with_queue(|queue, now| queue.hold(&flow(0, 0, 0), WINDOW, now));
@@ -119,6 +121,7 @@ fn stalled_turns() -> Arc<Turns> {
 
 #[tokio::test]
 async fn a_request_is_rejected_early_only_once_its_flow_misses_turns() {
+    simulate!();
     let turns = stalled_turns();
     let ask = || turns.ask(flow(0, 0, 0), 1, Stage::Read, || false).unwrap();
     let [mut first, mut second] = [ask(), ask()];
@@ -134,6 +137,7 @@ async fn a_request_is_rejected_early_only_once_its_flow_misses_turns() {
 
 #[tokio::test]
 async fn lasting_long_rounds_bring_only_the_rejections_of_a_heavy_flow_forward() {
+    simulate!();
     for (rounds, round_ms, others, is_early) in
         [(1, 100, 20, false), (10, 200, 12, false), (10, 200, 20, true)]
     {
@@ -159,6 +163,7 @@ async fn lasting_long_rounds_bring_only_the_rejections_of_a_heavy_flow_forward()
 
 #[tokio::test]
 async fn retries_are_spread_over_the_time_that_the_backlog_of_their_flow_needs() {
+    simulate!();
     // The flow has started 20 requests in the last second.
     for (waiting, seconds) in [(10, 1.0), (80, 4.0), (2_000, 10.0)] {
         let turns = stalled_turns();
@@ -230,6 +235,7 @@ fn flows_whose_clients_have_gone_take_no_turns_and_no_memory() {
 
 #[tokio::test]
 async fn only_rejections_under_a_backlog_hold_a_flow_to_one_batch() {
+    simulate!();
     let slow = Duration::from_millis(200);
     for (batches, rejected, commit_time, is_held) in [
         (16, 256, MS, true),
