@@ -12,6 +12,7 @@ use std::time::Duration;
 use ratequeue_limiter::{Command, Metadata};
 use ratequeue_raft::{DiskPressure, Group, SubmitError};
 use ratequeue_storage::SpaceProbe;
+use ratequeue_test_clock::simulate;
 
 use super::{reopen_and_assert_digest, run_workload};
 use crate::common::*;
@@ -47,6 +48,7 @@ async fn fill_log(group: &Group, bytes: u64) {
 
 #[tokio::test]
 async fn slow_a_full_disk_triggers_checkpoints_until_the_log_is_purged() {
+    simulate!();
     let dir = tempfile::tempdir().unwrap();
     let (setup, free) = simulated_disk();
     let group = open_alone_with(dir.path(), &setup).await;
@@ -77,6 +79,7 @@ async fn slow_a_full_disk_triggers_checkpoints_until_the_log_is_purged() {
 /// Without that space, the log could never be purged again.
 #[tokio::test]
 async fn slow_the_disk_reserve_covers_the_state_in_both_slots() {
+    simulate!();
     let dir = tempfile::tempdir().unwrap();
     let (setup, free) = simulated_disk();
     let group = open_alone_with(dir.path(), &setup).await;
@@ -98,6 +101,7 @@ async fn slow_the_disk_reserve_covers_the_state_in_both_slots() {
 
 #[tokio::test]
 async fn slow_shutdown_succeeds_without_space_for_a_checkpoint() {
+    simulate!();
     let dir = tempfile::tempdir().unwrap();
     let (setup, free) = simulated_disk();
     let group = open_alone_with(dir.path(), &setup).await;
@@ -113,6 +117,7 @@ async fn slow_shutdown_succeeds_without_space_for_a_checkpoint() {
 
 #[tokio::test]
 async fn slow_a_waiter_can_retry_its_acquire_below_the_reserve() {
+    simulate!();
     let dir = tempfile::tempdir().unwrap();
     let (setup, free) = simulated_disk();
     let group = open_alone_with(dir.path(), &setup).await;
