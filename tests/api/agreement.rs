@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::metrics::sample;
-use crate::harness::{self, ApiResponse, InProcessNode, concurrency, eventually};
+use crate::harness::{self, ApiResponse, Node, concurrency, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RESOURCES: [&str; 2] = ["a", "b"];
@@ -232,7 +232,7 @@ fn assert_agrees(source: &str, resource: &str, counted: &Counts, client_counts: 
 
 #[tokio::test]
 async fn clients_events_stats_series_and_metrics_agree() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     for resource in RESOURCES {
         client.create(resource, concurrency(SLOTS)).await;

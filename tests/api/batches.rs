@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::requests::GRANTED;
-use crate::harness::{ApiResponse, Client, InProcessNode, concurrency};
+use crate::harness::{ApiResponse, Client, Node, concurrency};
 
 const ACQUIRE: &str = "/v1/acquire:batch";
 const RELEASE: &str = "/v1/release:batch";
@@ -18,8 +18,8 @@ fn statuses(response: &ApiResponse) -> Vec<u64> {
 }
 
 /// Starts a node with the resources `one` and `two`, which have that many slots.
-async fn node() -> InProcessNode {
-    let node = InProcessNode::start().await;
+async fn node() -> Node {
+    let node = Node::start().await;
     node.client.create("two", concurrency(2)).await;
     node.client.create("one", concurrency(1)).await;
     node
@@ -133,7 +133,7 @@ async fn rejects_oversized_and_malformed_batches() {
 
 #[tokio::test]
 async fn each_item_counts_against_the_rate_limit_of_the_api_key() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     node.client.create("a", concurrency(100)).await;
     let body = json!({"name": "slow", "scopes": [{"action": "acquire"}], "requests_per_s": 3});
     let created = node.client.post("/v1/keys", body).await;
@@ -148,7 +148,7 @@ async fn each_item_counts_against_the_rate_limit_of_the_api_key() {
 
 #[tokio::test]
 async fn polls_do_not_count_against_the_rate_limit_of_the_api_key() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     node.client.create("a", concurrency(1)).await;
     node.client.granted("a", json!({})).await;
     let body = json!({"name": "slow", "scopes": [{"action": "acquire"}], "requests_per_s": 1});
@@ -171,7 +171,7 @@ async fn polls_do_not_count_against_the_rate_limit_of_the_api_key() {
 
 #[tokio::test]
 async fn each_item_needs_the_scope_of_a_single_request() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let admin = &node.client;
     for name in ["a1", "b1"] {
         admin.create(name, concurrency(2)).await;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::InProcessNode;
+use crate::harness::Node;
 
 /// The longest month: 31 days, plus the hour that the end of daylight saving time adds.
 const MONTH_MS_MAX: u64 = (31 * 24 + 1) * 3_600_000;
@@ -16,7 +16,7 @@ fn limits(fields: Value) -> Value {
 
 #[tokio::test]
 async fn a_calendar_limit_is_enforced_and_reports_its_reset() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let created = client.put("/v1/resources/r", limits(json!({"period": "month"}))).await;
     let expected = json!({
@@ -47,7 +47,7 @@ async fn a_calendar_limit_is_enforced_and_reports_its_reset() {
 
 #[tokio::test]
 async fn the_error_for_an_invalid_calendar_limit_names_the_field() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let mars = json!({"period": "day", "time_zone": "Mars/Olympus"});
     // Each case is the limit's fields, the status, and the field path that the error must contain.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
-use crate::harness::{Client, InProcessNode, concurrency, eventually, rate};
+use crate::harness::{Client, Node, concurrency, eventually, rate};
 
 /// Returns the `blocked_by` field of each lease of `r` that is in this state.
 async fn blocked_by(client: &Client, state: &str) -> Vec<Value> {
@@ -14,7 +14,7 @@ async fn blocked_by(client: &Client, state: &str) -> Vec<Value> {
 
 #[tokio::test]
 async fn a_wait_timeout_and_a_waiter_report_a_pause_as_the_cause() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     let held = client.granted("r", json!({})).await;
@@ -35,7 +35,7 @@ async fn a_wait_timeout_and_a_waiter_report_a_pause_as_the_cause() {
 
 #[tokio::test]
 async fn each_listed_waiter_has_its_own_cause() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let resource =
         json!({"limits": rate(100, 3_600_000), "lanes": {"trial": {"max": {"tpm": 10}}}});
@@ -58,7 +58,7 @@ async fn each_listed_waiter_has_its_own_cause() {
 
 #[tokio::test]
 async fn a_wait_timeout_and_a_waiter_report_other_lanes_reserves_as_the_cause() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let resource =
         json!({"limits": rate(100, 3_600_000), "lanes": {"vip": {"reserve": {"tpm": 50}}}});
@@ -81,7 +81,7 @@ async fn a_wait_timeout_and_a_waiter_report_other_lanes_reserves_as_the_cause() 
 #[tokio::test]
 async fn a_deferred_lease_is_counted_and_reported_as_a_cause() {
     simulate!();
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", rate(100, 1_000)).await;
     let retry = async || {
@@ -110,7 +110,7 @@ async fn a_deferred_lease_is_counted_and_reported_as_a_cause() {
 
 #[tokio::test]
 async fn the_total_queue_depth_counts_a_pool_request_once() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     for name in ["a", "b", "c"] {
         client.create(name, concurrency(1)).await;

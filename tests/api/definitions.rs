@@ -5,7 +5,7 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Client, InProcessNode, concurrency};
+use crate::harness::{Client, Node, concurrency};
 
 const TENANTS: &str = "/v1/templates/tenants";
 const MODELS: &str = "/v1/templates/models";
@@ -23,8 +23,8 @@ fn billing() -> Value {
 }
 
 /// Starts a node whose tenants may spend 10.00 a month, with a template of models that bills nothing.
-async fn node() -> InProcessNode {
-    let node = InProcessNode::start().await;
+async fn node() -> Node {
+    let node = Node::start().await;
     let tenants = json!({"match": "tenant:*", "limits": cap("monthly", 10, "month")});
     node.client.define("tenants", tenants).await;
     node.client.define("models", json!({"match": "model:*", "limits": concurrency(100)})).await;
@@ -32,7 +32,7 @@ async fn node() -> InProcessNode {
 }
 
 /// Like [`node`], with requests that cost 1.00, of which `acme` has made four.
-async fn node_with_spend() -> InProcessNode {
+async fn node_with_spend() -> Node {
     let node = node().await;
     node.client.patch(MODELS, billing()).await.is(200);
     assert_eq!(spend(&node.client, 4).await, 4);
@@ -324,7 +324,7 @@ async fn the_etag_of_a_deleted_definition_never_matches_again() {
 
 #[tokio::test]
 async fn a_wait_is_capped_only_by_a_maximum_that_someone_has_set() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     // `fail_fast` shows how long a request would wait: the next grant is an hour away.
     let hourly = json!({"h": {"kind": "rate", "quota": 1, "window_ms": 3_600_000}});

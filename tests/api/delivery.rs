@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::requests::{acquire_with_key, node_with, start_long_poll};
-use crate::harness::{InProcessNode, concurrency, eventually, rate};
+use crate::harness::{Node, concurrency, eventually, rate};
 
 /// Twenty waiters are granted over two seconds while their clients are not polling.
 #[tokio::test]
@@ -63,7 +63,7 @@ async fn a_late_grant_in_a_batch_waits_again_while_the_resource_is_paused() {
 #[tokio::test]
 async fn revoking_a_key_ends_its_waiters_without_a_charge() {
     simulate!();
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let admin = &node.client;
     let limits = json!({"slots": concurrency(1)["slots"], "tpm": rate(1000, 3_600_000)["tpm"]});
     admin.create("r", limits).await;
@@ -94,7 +94,7 @@ async fn revoking_a_key_ends_its_waiters_without_a_charge() {
 /// With a `claim_ms` of 0, the queue skips a disconnected waiter until its client returns.
 #[tokio::test]
 async fn skipped_waiters_are_listed_and_counted() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client
         .put("/v1/resources/r", json!({"limits": concurrency(1), "queue": {"claim_ms": 0}}))

@@ -8,7 +8,7 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use crate::harness::{ApiResponse, Client, InProcessNode, concurrency, eventually, rate};
+use crate::harness::{ApiResponse, Client, Node, concurrency, eventually, rate};
 use ratequeue_test_clock::{bound, simulate};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -55,8 +55,8 @@ async fn create(client: &Client, resource: Value) {
 
 /// Starts a node whose resource has one slot and a `claim_ms` of [`CLAIM`]. Also returns the id of
 /// the lease that holds the slot.
-async fn node() -> (InProcessNode, String) {
-    let node = InProcessNode::start().await;
+async fn node() -> (Node, String) {
+    let node = Node::start().await;
     let resource = json!({"limits": concurrency(1), "queue": {"claim_ms": CLAIM.as_millis()}});
     create(&node.client, resource).await;
     let held = node.client.granted("r", json!({"ttl_ms": 900_000})).await.id();
@@ -236,7 +236,7 @@ async fn disconnected_requests_without_a_key_leave_no_lease() {
 #[tokio::test]
 async fn a_lapsed_lease_costs_no_tokens() {
     simulate!();
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let mut limits = concurrency(1);
     limits["tpm"] = rate(100, 600_000)["tpm"].clone();
@@ -268,7 +268,7 @@ async fn a_lapsed_lease_costs_no_tokens() {
 
 #[tokio::test]
 async fn a_release_is_applied_although_its_client_has_gone() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", rate(1_000_000, 3_600_000)).await;
     let mut ids = Vec::new();

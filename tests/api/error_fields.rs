@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use crate::harness::{InProcessNode, concurrency};
+use crate::harness::{Node, concurrency};
 
 #[tokio::test]
 async fn a_mismatch_lists_the_placement_of_every_known_member() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     for (name, placement) in [("a", "local"), ("b", "local"), ("c", "global"), ("d", "global")] {
         client.create_in(name, placement, concurrency(1)).await;
@@ -21,7 +21,7 @@ async fn a_mismatch_lists_the_placement_of_every_known_member() {
 
 #[tokio::test]
 async fn a_rejected_load_names_its_cause_also_in_a_budget() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let limits =
         json!({"tpm": {"kind": "rate", "quota": 70, "window_ms": 60_000, "cost": "input"}});
@@ -44,7 +44,7 @@ async fn a_rejected_load_names_its_cause_also_in_a_budget() {
 
 #[tokio::test]
 async fn a_rejected_report_names_its_part() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     let path = format!("/v1/leases/{}/release", client.granted("r", json!({})).await.id());
@@ -65,7 +65,7 @@ async fn a_rejected_report_names_its_part() {
 
 #[tokio::test]
 async fn a_rejected_change_names_the_field_or_the_other_definition() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.define("models", json!({"match": "model:*", "limits": concurrency(9)})).await;
     let window = json!({"limits": {"slots": {"window_ms": 1_000}}});

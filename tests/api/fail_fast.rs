@@ -4,11 +4,11 @@ use serde_json::json;
 
 use super::requests::start_long_poll;
 use crate::harness::billing::rest_of_day;
-use crate::harness::{InProcessNode, concurrency, eventually};
+use crate::harness::{Node, concurrency, eventually};
 
 #[tokio::test]
 async fn a_request_waits_for_a_reserved_daily_quota_but_fails_fast_on_a_spent_one() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     // Choose a time zone in which the day does not end during the test.
     let zone = if rest_of_day().as_secs() > 3_600 { "UTC" } else { "Asia/Tokyo" };
@@ -44,7 +44,7 @@ async fn a_request_waits_for_a_reserved_daily_quota_but_fails_fast_on_a_spent_on
 
 #[tokio::test]
 async fn a_pause_rejects_only_the_waits_that_it_outlasts() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client
         .define(

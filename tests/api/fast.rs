@@ -11,14 +11,14 @@ use futures::future::join_all;
 use ratequeue_test_clock::{bound, simulate};
 use serde_json::{Value, json};
 
-use crate::harness::{Client, InProcessNode, concurrency, eventually, rate};
+use crate::harness::{Client, Node, concurrency, eventually, rate};
 
 const HOUR_MS: u64 = 3_600_000;
 const ACQUIRE: &str = "/v1/resources/r/acquire";
 
 /// Starts a node with one resource, `r`, that has these limits and fast grants.
-async fn fast_node(limits: Value) -> InProcessNode {
-    let node = InProcessNode::start().await;
+async fn fast_node(limits: Value) -> Node {
+    let node = Node::start().await;
     let created = node.client.create_fast("r", json!({"limits": limits})).await;
     assert_eq!(created.str("grants"), "fast");
     node
@@ -143,7 +143,7 @@ async fn the_instances_of_a_fast_template_are_fast() {
 
 #[tokio::test]
 async fn only_its_api_key_can_release_a_fast_grant() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     node.client.create_fast("r", json!({"limits": concurrency(1_000)})).await;
     let (owner, other) = (key_for_r(&node.client).await, key_for_r(&node.client).await);
     let id = owner.granted_fast("r", json!({})).await.id();
@@ -156,7 +156,7 @@ async fn only_its_api_key_can_release_a_fast_grant() {
 
 #[tokio::test]
 async fn an_administrator_can_release_a_fast_grant_at_once() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     node.client.create_fast("r", json!({"limits": concurrency(1_000)})).await;
     let owner = key_for_r(&node.client).await;
     for _ in 0..20 {
@@ -167,7 +167,7 @@ async fn an_administrator_can_release_a_fast_grant_at_once() {
 
 #[tokio::test]
 async fn a_limit_too_small_for_fast_grants_gets_a_warning() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let limit = |quota, window_ms| json!({"kind": "rate", "quota": quota, "window_ms": window_ms});
     let slots = |quota| json!({"kind": "concurrency", "quota": quota});
     // Each case is a limit that is too small for fast grants, one that is just large enough, and

@@ -8,13 +8,13 @@ use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::metrics::{sample, samples};
-use crate::harness::{InProcessNode, concurrency, eventually, large_limits};
+use crate::harness::{Node, concurrency, eventually, large_limits};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn stats_and_events_show_fast_grants() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let typed_client = Client::new(&node.url(), None, TIMEOUT).unwrap();
     let mut events = typed_client
         .events(&EventsRequest { kinds: vec![EventKind::Granted], ..EventsRequest::default() });
@@ -52,7 +52,7 @@ async fn stats_and_events_show_fast_grants() {
 
 #[tokio::test]
 async fn metrics_count_fast_grants_by_resource_or_template() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create_fast("r", large_limits()).await;
     client.create("plain", concurrency(1)).await;
@@ -95,7 +95,7 @@ async fn metrics_count_fast_grants_by_resource_or_template() {
 #[tokio::test]
 async fn a_read_includes_every_earlier_grant() {
     simulate!();
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create_fast("fast", large_limits()).await;
     client.create("committed", large_limits()["limits"].clone()).await;
@@ -125,7 +125,7 @@ async fn a_read_includes_every_earlier_grant() {
 #[tokio::test]
 async fn fast_grants_at_a_low_rate_share_log_entries() {
     simulate!();
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let limits = json!({"rate": {"kind": "rate", "quota": 100_000_000, "window_ms": 1_000}});
     client.create_fast("r", json!({"limits": limits})).await;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::metrics::samples;
 use super::requests::{node_with, wait_for_state};
-use crate::harness::{Client, InProcessNode, bare_client, concurrency, eventually, rate};
+use crate::harness::{Client, Node, bare_client, concurrency, eventually, rate};
 
 const PAUSE: &str = "/v1/resources/r/pause";
 const RESUME: &str = "/v1/resources/r/resume";
@@ -188,7 +188,7 @@ async fn a_misspelled_dimension_in_a_report_keeps_its_charge_and_gets_a_warning(
 
 #[tokio::test]
 async fn a_request_limit_without_a_cost_gets_a_warning() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     // A limit without a `cost` counts the load. That gets a warning only if its name suggests that
     // it should count requests, as `rpm` does.
@@ -251,7 +251,7 @@ async fn a_limit_on_a_dimension_that_no_request_uses_gets_a_warning() {
 
 #[tokio::test]
 async fn a_patch_that_sets_a_quota_without_its_burst_gets_a_warning() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let bucket = json!({
         "kind": "rate", "algorithm": "token_bucket", "quota": 90_000, "window_ms": 60_000, "burst": 3600,
     });
@@ -281,7 +281,7 @@ async fn a_patch_that_sets_a_quota_without_its_burst_gets_a_warning() {
 
 #[tokio::test]
 async fn feedback_and_overdraft_are_stored_and_a_default_overdraft_is_omitted() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let tpm = json!({
         "kind": "rate", "algorithm": "token_bucket", "quota": 1000, "window_ms": HOUR_MS,

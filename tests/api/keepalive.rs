@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::{Client, InProcessNode, concurrency, eventually, sleep_until};
+use crate::harness::{Client, Node, concurrency, eventually, sleep_until};
 use ratequeue_test_clock::{bound, simulate};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
@@ -39,8 +39,8 @@ async fn queued_lease(client: &Client, id: &str) -> Option<Value> {
 }
 
 /// Starts a node whose resource `r` has one slot, which is already held.
-async fn node() -> InProcessNode {
-    let node = InProcessNode::start().await;
+async fn node() -> Node {
+    let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;
     node.client.granted("r", json!({"ttl_ms": 900_000})).await;
     node

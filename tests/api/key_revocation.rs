@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::harness::{Client, InProcessNode, bare_client, concurrency, eventually};
+use crate::harness::{Client, Node, bare_client, concurrency, eventually};
 
 /// Creates a key with this scope on every resource. Returns its id and its secret.
 async fn create_key(admin: &Client, action: &str) -> (String, String) {
@@ -26,7 +26,7 @@ async fn revoke(admin: &Client, id: &str) {
 #[tokio::test]
 async fn a_key_revoked_while_the_body_is_sent_is_rejected() {
     simulate!();
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let (id, key) = create_key(&node.client, "cluster").await;
     let body = r#"{"name": "thief", "scopes": [{"action": "cluster"}]}"#;
     let head = format!(
@@ -50,7 +50,7 @@ async fn a_key_revoked_while_the_body_is_sent_is_rejected() {
 
 #[tokio::test]
 async fn an_event_stream_ends_when_its_key_is_revoked() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let (id, key) = create_key(&node.client, "read").await;
     let url = format!("{}/v1/events", node.url());
     let stream = bare_client().get(url).bearer_auth(key).send().await.unwrap();
@@ -62,7 +62,7 @@ async fn an_event_stream_ends_when_its_key_is_revoked() {
 
 #[tokio::test]
 async fn a_waiter_gets_no_grant_after_its_key_is_revoked() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let admin = &node.client;
     admin.create("r", concurrency(1)).await;
     let held = admin.granted("r", json!({})).await.id();
@@ -88,7 +88,7 @@ async fn a_waiter_gets_no_grant_after_its_key_is_revoked() {
 #[tokio::test]
 async fn a_read_only_key_does_not_claim_a_grant() {
     simulate!();
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let admin = &node.client;
     let resource = json!({"limits": concurrency(1), "queue": {"claim_ms": 1_000}});
     admin.put("/v1/resources/r", resource).await.is(201);
@@ -117,7 +117,7 @@ async fn a_read_only_key_does_not_claim_a_grant() {
 
 #[tokio::test]
 async fn the_last_permanent_admin_key_cannot_be_revoked() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let admin = &node.client;
     let own_id = admin.get("/v1/keys/self").await.str("id").to_owned();
     let rejected = admin.delete(&format!("/v1/keys/{own_id}")).await;
@@ -140,7 +140,7 @@ async fn the_last_permanent_admin_key_cannot_be_revoked() {
 /// browser's access to the node.
 #[tokio::test]
 async fn rejects_cross_origin_requests() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;
     let acquire = async |headers: &[(&str, &str)]| {
         node.client.request(Method::POST, "/v1/resources/r/acquire", headers, None).await

@@ -6,7 +6,7 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{ApiResponse, Client, InProcessNode, bare_client, eventually};
+use crate::harness::{ApiResponse, Client, Node, bare_client, eventually};
 
 /// The page with the table of scopes. A unit test keeps that table equal to the routes.
 const API_KEYS_PAGE: &str = include_str!("../../docs/reference/api-keys.md");
@@ -124,7 +124,7 @@ fn expected_rejection(requirement: &str, credential: &Credential) -> Option<u16>
 
 #[tokio::test]
 async fn every_route_enforces_its_documented_scope() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let admin = &node.client;
     admin.create("a1", json!({"slots": {"kind": "concurrency", "quota": 1000}})).await;
     let credentials = create_credentials(admin).await;
@@ -215,7 +215,7 @@ async fn check_lease_route(
 
 #[tokio::test]
 async fn a_key_has_its_own_leases_and_idempotency_keys() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let admin = &node.client;
     admin.create("openai-eu", json!({"slots": {"kind": "concurrency", "quota": 10}})).await;
     admin.create("azure", json!({"slots": {"kind": "concurrency", "quota": 10}})).await;
@@ -257,7 +257,7 @@ async fn a_key_has_its_own_leases_and_idempotency_keys() {
 
 #[tokio::test]
 async fn lists_series_and_events_show_only_readable_resources() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let admin = &node.client;
     for name in ["a1", "a2", "b1", "c1"] {
         admin.create(name, json!({"slots": {"kind": "concurrency", "quota": 10}})).await;
@@ -298,7 +298,7 @@ async fn lists_series_and_events_show_only_readable_resources() {
 
 #[tokio::test]
 async fn a_rotated_secret_stays_valid_until_the_overlap_ends() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let admin = &node.client;
     let created = create_key(admin, &[("read", "*")], None).await;
     let (id, old) = (text(&created.body["id"]), admin.with_key(&text(&created.body["key"])));
@@ -323,7 +323,7 @@ async fn a_rotated_secret_stays_valid_until_the_overlap_ends() {
 
 #[tokio::test]
 async fn a_key_is_limited_to_its_request_rate() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let body = json!({"name": "slow", "scopes": [{"action": "read"}], "requests_per_s": 3});
     let created = node.client.post("/v1/keys", body).await;
     let slow = node.client.with_key(&text(&created.body["key"]));
@@ -343,7 +343,7 @@ async fn a_key_is_limited_to_its_request_rate() {
 
 #[tokio::test]
 async fn metrics_can_be_open_to_all() {
-    let node = InProcessNode::with_open_metrics().await;
+    let node = Node::with_flags(&["--auth=on", "--open-metrics"]).await;
     let anonymous = Client::new(node.url());
     anonymous.get("/metrics").await.is(200);
     anonymous.get("/v1/resources").await.problem(401, "unauthenticated");
@@ -351,7 +351,7 @@ async fn metrics_can_be_open_to_all() {
 
 #[tokio::test]
 async fn a_throttled_key_keeps_and_releases_its_leases() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     node.client.create("r", json!({"slots": {"kind": "concurrency", "quota": 100}})).await;
     let body = json!({"name": "slow", "scopes": [{"action": "acquire"}], "requests_per_s": 1});
     let worker = node.client.with_key(node.client.post("/v1/keys", body).await.str("key"));
@@ -374,7 +374,7 @@ async fn a_throttled_key_keeps_and_releases_its_leases() {
 
 #[tokio::test]
 async fn an_unsupported_method_is_405_for_any_key() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let worker =
         node.client.with_key(create_key(&node.client, &[("acquire", "*")], None).await.str("key"));
     let response = worker.get("/v1/resources/r/acquire").await;
@@ -383,7 +383,7 @@ async fn an_unsupported_method_is_405_for_any_key() {
 
 #[tokio::test]
 async fn the_error_for_too_many_streams_names_the_limit_of_the_key() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let created = create_key(&node.client, &[("read", "*")], None).await;
     let (http, mut streams) = (bare_client(), Vec::new());
     // One API key may use three quarters of the node's 256 event streams.
@@ -397,7 +397,7 @@ async fn the_error_for_too_many_streams_names_the_limit_of_the_key() {
 
 #[tokio::test]
 async fn accepts_a_key_in_the_x_api_key_header() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let created = create_key(&node.client, &[("read", "*")], None).await;
     let (client, key) = (Client::new(node.url()), created.str("key"));
     let bearer = format!("Bearer {key}");
@@ -417,7 +417,7 @@ async fn accepts_a_key_in_the_x_api_key_header() {
 
 #[tokio::test]
 async fn only_a_cluster_key_reads_all_usage_of_a_placement_without_the_read_scope() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let admin = &node.client;
     let limits = json!({"slots": {"kind": "concurrency", "quota": 1}});
     admin.define("a1", json!({"limits": limits, "usage_days": 35})).await;

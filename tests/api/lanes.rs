@@ -6,13 +6,13 @@ use ratequeue_api::client::{self, EventMessage, EventsRequest};
 use serde_json::{Value, json};
 
 use super::metrics::{sample, samples};
-use crate::harness::{Client, InProcessNode, concurrency, eventually, rate};
+use crate::harness::{Client, Node, concurrency, eventually, rate};
 
 const HOUR_MS: u64 = 3_600_000;
 
 /// Starts a node whose resource `r` has these limits and lanes.
-async fn node_with_lanes(limits: Value, lanes: Value) -> InProcessNode {
-    let node = InProcessNode::start().await;
+async fn node_with_lanes(limits: Value, lanes: Value) -> Node {
+    let node = Node::start().await;
     node.client.put("/v1/resources/r", json!({"limits": limits, "lanes": lanes})).await.is(201);
     node
 }

@@ -1,6 +1,6 @@
 //! `GET /metrics`.
 
-use crate::harness::{InProcessNode, concurrency, eventually, rate};
+use crate::harness::{Node, concurrency, eventually, rate};
 use futures::future::join_all;
 use ratequeue_test_clock::simulate;
 use serde_json::json;
@@ -30,7 +30,7 @@ pub fn sample(text: &str, name: &str, labels: &[&str]) -> f64 {
 
 #[tokio::test]
 async fn metrics_show_activity_but_no_lease_ids_or_idempotency_keys() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(2)).await;
     let held = client.post_idempotent("/v1/resources/r/acquire", "secret-key", json!({})).await;
@@ -75,14 +75,14 @@ async fn metrics_show_activity_but_no_lease_ids_or_idempotency_keys() {
 }
 
 /// Creates the resources, 50 at a time.
-async fn create_all(node: &InProcessNode, names: &[String]) {
+async fn create_all(node: &Node, names: &[String]) {
     for names in names.chunks(50) {
         join_all(names.iter().map(|name| node.client.create(name, concurrency(1)))).await;
     }
 }
 
 /// Waits until a sample has this name and these labels, and returns all metrics.
-async fn metrics_with(node: &InProcessNode, name: &str, labels: &[&str]) -> String {
+async fn metrics_with(node: &Node, name: &str, labels: &[&str]) -> String {
     eventually(&format!("{name} has {labels:?}"), || async {
         let text = node.client.get("/metrics").await.is(200).text.clone();
         let found = samples(&text, name)
@@ -95,7 +95,7 @@ async fn metrics_with(node: &InProcessNode, name: &str, labels: &[&str]) -> Stri
 
 #[tokio::test]
 async fn metrics_show_remaining_capacity_refunds_and_debits() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", rate(100, 600_000)).await;
     // The first lease is refunded 20 units, and the second is debited 3.
@@ -122,7 +122,7 @@ async fn metrics_show_remaining_capacity_refunds_and_debits() {
 
 #[tokio::test]
 async fn metrics_show_decision_and_disk_latency() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(100)).await;
     let group = ["group=\"local\""];
@@ -152,7 +152,7 @@ async fn metrics_show_decision_and_disk_latency() {
 
 #[tokio::test]
 async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
-    let node = InProcessNode::pinning(&["zzz-pinned", "not-there"]).await;
+    let node = Node::with_flags(&["--metrics-pin=zzz-pinned,not-there"]).await;
     let client = &node.client;
     let idle: Vec<String> = (0..1_004).map(|n| format!("idle-{n:04}")).collect();
     create_all(&node, &idle).await;
@@ -215,7 +215,7 @@ async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
 #[tokio::test]
 async fn metrics_list_the_busiest_and_the_fullest_instances_of_each_template() {
     simulate!();
-    let node = InProcessNode::pinning(&["user:pinned"]).await;
+    let node = Node::with_flags(&["--metrics-pin=user:pinned"]).await;
     let client = &node.client;
     for name in ["user", "vendor"] {
         client
@@ -262,7 +262,7 @@ async fn metrics_list_the_busiest_and_the_fullest_instances_of_each_template() {
 /// has used 80% of a limit of a day or longer, ranks above all that are fuller on a shorter limit.
 #[tokio::test]
 async fn metrics_list_a_low_daily_budget_ahead_of_fuller_hourly_limits() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let limits = json!({
         "hour": {"kind": "rate", "quota": 100, "window_ms": 3_600_000, "cost": "input"},
         "day": {"kind": "rate", "quota": 100, "window_ms": 86_400_000, "cost": "output"},
@@ -284,7 +284,7 @@ async fn metrics_list_a_low_daily_budget_ahead_of_fuller_hourly_limits() {
 /// equally. Another 100 places go to the busiest instances.
 #[tokio::test]
 async fn metrics_list_low_budgets_beside_exhausted_ones_and_other_templates() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     for name in ["tenant", "user"] {
         let template = json!({"match": format!("{name}:*"), "limits": rate(1_000, 86_400_000)});
         node.client.define(name, template).await;
@@ -310,7 +310,7 @@ async fn metrics_list_low_budgets_beside_exhausted_ones_and_other_templates() {
 #[tokio::test]
 async fn each_priority_has_its_own_waits() {
     simulate!();
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     let chat = client.granted("r", json!({"priority": 0})).await;

@@ -3,13 +3,13 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::InProcessNode;
+use crate::harness::Node;
 
 fn cap(quota: u64) -> Value {
     json!({"spend_per_month": {"kind": "rate", "quota": quota, "period": "month", "cost": "spend"}})
 }
 
-async fn with_tenants(node: InProcessNode) -> InProcessNode {
+async fn with_tenants(node: Node) -> Node {
     let template = json!({"match": "tenant:*", "limits": cap(100_000_000)});
     node.client.define("tenants", template).await.warns(&[]);
     node
@@ -17,7 +17,7 @@ async fn with_tenants(node: InProcessNode) -> InProcessNode {
 
 #[tokio::test]
 async fn a_change_creates_its_instance_because_programs_pass_exact_ids() {
-    let node = with_tenants(InProcessNode::start().await).await;
+    let node = with_tenants(Node::start().await).await;
     let client = &node.client;
     let changes = [
         (Method::POST, "/pause", json!({})),
@@ -39,7 +39,7 @@ async fn a_change_creates_its_instance_because_programs_pass_exact_ids() {
 
 #[tokio::test]
 async fn a_pattern_or_the_name_of_a_template_leads_to_the_template_commands() {
-    let node = with_tenants(InProcessNode::with_keys().await).await;
+    let node = with_tenants(Node::with_keys().await).await;
     let client = &node.client;
     let pattern = client.put("/v1/resources/openai%2F*", json!({"limits": cap(1)})).await;
     pattern.problem(400, "bad-request").assert_detail(&["ratequeue template create"]);
@@ -62,7 +62,7 @@ async fn a_pattern_or_the_name_of_a_template_leads_to_the_template_commands() {
 
 #[tokio::test]
 async fn a_limit_on_requests_needs_the_cost_one() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let with_cost = |cost| json!({"limits": {"rpm": {"kind": "rate", "quota": 2, "window_ms": 60_000, "cost": cost}}});
     let rejected = node.client.put("/v1/resources/r", with_cost("requests")).await;
     assert!(rejected.is(400).str("detail").contains("must be one"), "{}", rejected.text);

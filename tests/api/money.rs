@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Client, InProcessNode, concurrency};
+use crate::harness::{Client, Node, concurrency};
 
 const OWN: &str = "/v1/resources/own";
 const TENANTS: &str = "/v1/templates/tenants";
@@ -26,7 +26,7 @@ async fn define_tenants(client: &Client, quota: &str) {
 
 #[tokio::test]
 async fn every_field_of_money_takes_currency() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let balance = json!({
         "kind": "rate", "algorithm": "token_bucket", "cost": "spend", "window_ms": 2_678_400_000_u64,
@@ -51,7 +51,7 @@ async fn every_field_of_money_takes_currency() {
 
 #[tokio::test]
 async fn other_strings_and_currency_in_other_fields_are_rejected() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let rpm = json!({"kind": "rate", "quota": 9_000_000, "window_ms": 60_000});
     let limits = json!({"rpm": rpm, "spend_per_month": cap(5_000_000)["spend_per_month"]});
@@ -80,7 +80,7 @@ async fn other_strings_and_currency_in_other_fields_are_rejected() {
 
 #[tokio::test]
 async fn a_new_integer_that_looks_like_currency_is_rejected() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let both = ["For 500.00, write 500000000", "write \"0.0005\""];
     client.put(OWN, json!({"limits": cap(500)})).await.is(422).assert_detail(&both);
@@ -104,7 +104,7 @@ async fn a_new_integer_that_looks_like_currency_is_rejected() {
 
 #[tokio::test]
 async fn a_small_amount_that_applies_already_is_accepted() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     define_tenants(client, "0.0005").await;
     client.define("own", priced(json!({"input": "0.000003"}))).await;
@@ -123,7 +123,7 @@ async fn a_small_amount_that_applies_already_is_accepted() {
 
 #[tokio::test]
 async fn the_prices_that_result_from_a_change_need_cache_read() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let advice = ["need cache_read", "With the input price"];
     let two = json!({"input": "3.00", "output": "15.00"});
@@ -144,7 +144,7 @@ async fn the_prices_that_result_from_a_change_need_cache_read() {
 
 #[tokio::test]
 async fn a_new_input_price_does_not_inherit_the_prices_of_cached_tokens() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let mut models = priced(
         json!({"input": "3.00", "output": "15.00", "cache_read": "0.30", "cache_write": "3.75"}),

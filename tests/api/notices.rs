@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::harness::{ApiResponse, Client, InProcessNode, eventually, run};
+use crate::harness::{ApiResponse, Client, Node, eventually, run};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -21,7 +21,7 @@ async fn notices(client: &Client) -> Vec<String> {
 
 #[tokio::test]
 async fn an_expiry_is_announced_within_each_scope_until_the_key_is_revoked() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let admin = &node.client;
     let reader = create_key(admin, "reader", "read", 31 * DAY_MS).await;
     let tenant = create_key(admin, "tenant", "acquire", 31 * DAY_MS).await;
@@ -55,7 +55,7 @@ async fn an_expiry_is_announced_within_each_scope_until_the_key_is_revoked() {
 
 #[tokio::test]
 async fn a_rotation_prints_the_expiry_and_fails_after_it() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let (admin, url) = (&node.client, node.url());
     let operator = create_key(admin, "operator", "cluster", 3 * DAY_MS).await;
     let env = [("RATEQUEUE_URL", url.as_str()), ("RATEQUEUE_API_KEY", operator.str("key"))];

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::harness::InProcessNode;
+use crate::harness::Node;
 use serde_json::{Value, json};
 
 /// The error codes that the document must list.
@@ -38,7 +38,7 @@ const CODES: [&str; 27] = [
 
 #[tokio::test]
 async fn the_served_openapi_document_matches_the_checked_in_file() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let served = node.client.get("/openapi.json").await;
     assert_eq!(served.is(200).header("content-type"), Some("application/json"));
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/openapi.json");
@@ -62,7 +62,7 @@ fn collect_references<'a>(value: &'a Value, found: &mut Vec<&'a str>) {
 
 #[tokio::test]
 async fn the_openapi_document_has_every_route_and_error_code() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let description = node.client.get("/openapi.json").await.body;
     for (path, methods) in [
         ("/v1/resources", &["get"][..]),
@@ -120,7 +120,7 @@ async fn the_openapi_document_has_every_route_and_error_code() {
 
 #[tokio::test]
 async fn the_document_suits_client_generators() {
-    let document = InProcessNode::start().await.client.get("/openapi.json").await;
+    let document = Node::start().await.client.get("/openapi.json").await;
     let api = &document.body;
     let mut ids = std::collections::BTreeSet::new();
     for (path, item) in api["paths"].as_object().unwrap() {

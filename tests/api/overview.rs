@@ -3,7 +3,7 @@
 use ratequeue_api::path::segment;
 use serde_json::{Value, json};
 
-use crate::harness::{Client, InProcessNode, concurrency};
+use crate::harness::{Client, Node, concurrency};
 
 async fn overview(client: &Client, query: &str) -> Value {
     client.get(&format!("/v1/overview?{query}")).await.is(200).body.clone()
@@ -15,7 +15,7 @@ fn names(page: &Value) -> Vec<&str> {
 
 #[tokio::test]
 async fn the_overview_filters_and_sorts_by_the_present_state() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     for name in ["a-10", "A-9", "full", "queue"] {
         let body = json!({"limits": concurrency(1)});

@@ -8,7 +8,7 @@ use ratequeue_limiter::caps::OPEN_QUOTA;
 use serde_json::{Value, json};
 
 use super::metrics::samples;
-use crate::harness::{Client, InProcessNode, bare_client, eventually};
+use crate::harness::{Client, Node, bare_client, eventually};
 
 /// Creates a resource with one token bucket, `tpm`, of `quota` per minute.
 async fn put_resource(client: &Client, name: &str, quota: u64, adaptive: bool) {
@@ -33,7 +33,7 @@ async fn tpm_stats(client: &Client, name: &str) -> Value {
 
 #[tokio::test]
 async fn utilization_is_relative_to_the_pace() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     put_resource(client, "r", 90_000, true).await;
     // Before any feedback, a limit has only `quota`, `capacity`, `used`, `reserved`, `remaining`,
@@ -71,7 +71,7 @@ async fn utilization_is_relative_to_the_pace() {
 
 #[tokio::test]
 async fn a_quota_more_than_a_tenth_off_the_providers_limit_gets_a_warning() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     // The provider reports a limit of 1,000, so quotas from 900 to 1,100 get no warning. Nor does
     // an open quota, which stands for an unknown one.
@@ -97,7 +97,7 @@ async fn a_quota_more_than_a_tenth_off_the_providers_limit_gets_a_warning() {
 
 #[tokio::test]
 async fn a_quota_is_open_only_on_an_adaptive_resource() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     for (name, adaptive, open) in [("adaptive", true, json!(true)), ("plain", false, Value::Null)] {
         put_resource(&node.client, name, OPEN_QUOTA, adaptive).await;
         let stats = tpm_stats(&node.client, name).await;
@@ -107,7 +107,7 @@ async fn a_quota_is_open_only_on_an_adaptive_resource() {
 
 #[tokio::test]
 async fn a_debit_from_provider_headers_is_shown_until_a_resume_clears_it() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", crate::harness::rate(1000, 3_600_000)).await;
     // The limit has 900 units left but the provider reports 300, so 600 are debited.
@@ -119,7 +119,7 @@ async fn a_debit_from_provider_headers_is_shown_until_a_resume_clears_it() {
 
 #[tokio::test]
 async fn a_paced_event_reports_each_change() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     put_resource(&node.client, "r", 90_000, true).await;
     let timeout = Duration::from_secs(10);
     let reader = client::Client::new(&node.url(), None, timeout).unwrap();
@@ -145,7 +145,7 @@ async fn a_paced_event_reports_each_change() {
 
 #[tokio::test]
 async fn an_open_quota_rises_only_on_evidence() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let open = |cost| json!({"kind": "rate", "algorithm": "token_bucket", "quota": OPEN_QUOTA, "window_ms": 60_000, "cost": cost});
     let limits = json!({"rpm": open("one"), "tpm": open("load")});
@@ -162,7 +162,7 @@ async fn an_open_quota_rises_only_on_evidence() {
 
 #[tokio::test]
 async fn the_statistics_show_an_outage_until_the_first_success() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     put_resource(client, "r", 90_000, true).await;
     let chat = json!({"try_in_outage": true, "wait_ms": 10_000});

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{ApiResponse, Client, InProcessNode, concurrency, eventually};
+use crate::harness::{ApiResponse, Client, Node, concurrency, eventually};
 
 /// Starts a node with the resources `a` and `b`, which have one slot each.
-async fn node_with_two() -> InProcessNode {
-    let node = InProcessNode::start().await;
+async fn node_with_two() -> Node {
+    let node = Node::start().await;
     node.client.create("a", concurrency(1)).await;
     node.client.create("b", concurrency(1)).await;
     node
@@ -142,7 +142,7 @@ async fn the_error_for_an_invalid_pool_names_the_cause() {
 
 #[tokio::test]
 async fn a_key_needs_a_scope_for_every_resource_of_a_pool() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let admin = &node.client;
     for name in ["a1", "a2", "b"] {
         admin.create(name, concurrency(9)).await;

@@ -6,7 +6,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::InProcessNode;
+use crate::harness::Node;
 
 const PATH: &str = "/v1/resources/r";
 
@@ -40,7 +40,7 @@ fn bucket(burst: Option<u64>) -> Value {
 
 #[tokio::test]
 async fn a_preset_limit_becomes_a_sliding_window_unless_its_burst_was_edited() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.put(PATH, preset_with(&json!({}))).await.is(201);
     // Without an adaptive pace, the limit becomes a sliding window if it has `preset_burst`, and
@@ -71,7 +71,7 @@ async fn a_preset_limit_becomes_a_sliding_window_unless_its_burst_was_edited() {
 
 #[tokio::test]
 async fn a_patch_can_still_set_the_burst() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.put(PATH, preset_with(&json!({}))).await.is(201);
     // The patches apply in order. Only the one that turns the window into a bucket gets a warning.
@@ -88,7 +88,7 @@ async fn a_patch_can_still_set_the_burst() {
 
 #[tokio::test]
 async fn turning_the_pace_off_keeps_a_full_burst_within_its_quota() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.put(PATH, preset_with(&json!({}))).await.is(201);
     // Without the pace, a burst of 6,000 and a refill of 6,000 can admit 12,000 in one minute. A patch
@@ -127,7 +127,7 @@ async fn turning_the_pace_off_keeps_a_full_burst_within_its_quota() {
 
 #[tokio::test]
 async fn a_put_that_turns_the_pace_off_may_add_a_full_burst() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let paced = json!({"limits": {"slots": {"kind": "concurrency", "quota": 4}}, "feedback": {"adaptive": true}});
     node.client.put(PATH, paced).await.is(201);
     let put = node.client.put(PATH, preset_with(&json!({"preset_burst": null}))).await;
@@ -136,7 +136,7 @@ async fn a_put_that_turns_the_pace_off_may_add_a_full_burst() {
 
 #[tokio::test]
 async fn a_preset_limit_that_becomes_a_sliding_window_gets_a_warning() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let expected = ["(tpm) is a sliding window"];
     client.put(PATH, preset_with(&json!({}))).await.warns(&expected);
@@ -146,7 +146,7 @@ async fn a_preset_limit_that_becomes_a_sliding_window_gets_a_warning() {
 
 #[tokio::test]
 async fn a_patch_of_the_overdraft_keeps_the_window() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.put(PATH, preset_with(&json!({}))).await.is(201);
     for (overdraft, expected) in [(json!(true), &["needs a burst"][..]), (json!(false), &[])] {

@@ -1,6 +1,6 @@
 //! Request helpers and expected response fields, shared by the lease tests.
 
-use crate::harness::{ApiResponse, Client, InProcessNode, eventually};
+use crate::harness::{ApiResponse, Client, Node, eventually};
 use serde_json::{Value, json};
 
 /// The fields of a held lease.
@@ -28,8 +28,8 @@ pub fn just_under(left_ms: u64, ttl_ms: u64) -> bool {
 }
 
 /// A node with one resource, `r`.
-pub async fn node_with(limits: Value) -> InProcessNode {
-    let node = InProcessNode::start().await;
+pub async fn node_with(limits: Value) -> Node {
+    let node = Node::start().await;
     node.client.create("r", limits).await;
     node
 }

@@ -1,6 +1,6 @@
 //! Resource routes: put, patch, get, list and delete.
 
-use crate::harness::{ApiResponse, Client, InProcessNode, concurrency, eventually, rate};
+use crate::harness::{ApiResponse, Client, Node, concurrency, eventually, rate};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -45,7 +45,7 @@ async fn delete_with(client: &Client, name: &str, headers: &[(&str, &str)]) -> A
 
 #[tokio::test]
 async fn put_creates_then_replaces_and_shows_the_resource() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let created = node.client.put("/v1/resources/r", example()).await;
     created.is(201);
     let mut expected = example();
@@ -78,7 +78,7 @@ async fn put_creates_then_replaces_and_shows_the_resource() {
 
 #[tokio::test]
 async fn omitted_fields_get_their_defaults() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let bucket =
         json!({"kind": "rate", "algorithm": "token_bucket", "quota": 10, "window_ms": 1000});
     let limits = json!({
@@ -108,7 +108,7 @@ async fn omitted_fields_get_their_defaults() {
 
 #[tokio::test]
 async fn if_none_match_creates_only() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let create_only = [("If-None-Match", "*")];
     put_with(&node.client, "r", &create_only, json!({"limits": concurrency(1)})).await.is(201);
     let again = put_with(&node.client, "r", &create_only, json!({"limits": concurrency(2)})).await;
@@ -119,7 +119,7 @@ async fn if_none_match_creates_only() {
 
 #[tokio::test]
 async fn if_match_guards_put_patch_and_delete() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     let quota = |n: u64| json!({"limits": concurrency(n)});
@@ -150,7 +150,7 @@ async fn if_match_guards_put_patch_and_delete() {
 
 #[tokio::test]
 async fn get_shows_the_resource_with_its_etag() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let created = node.client.put("/v1/resources/r", example()).await;
     let fetched = node.client.get("/v1/resources/r").await;
     fetched.is(200);
@@ -164,7 +164,7 @@ async fn get_shows_the_resource_with_its_etag() {
 
 #[tokio::test]
 async fn patch_is_a_json_merge_patch() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.put("/v1/resources/r", example()).await.is(201);
     let patched =
@@ -208,7 +208,7 @@ async fn patch_is_a_json_merge_patch() {
 
 #[tokio::test]
 async fn an_invalid_patch_changes_nothing() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let created = client.create("r", concurrency(1)).await;
     let last = client.patch("/v1/resources/r", json!({"limits": {"slots": null}})).await;
@@ -226,7 +226,7 @@ async fn an_invalid_patch_changes_nothing() {
 
 #[tokio::test]
 async fn placement_cannot_be_changed() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     let body = json!({"placement": "global", "limits": concurrency(2)});
@@ -261,7 +261,7 @@ async fn placement_cannot_be_changed() {
 
 #[tokio::test]
 async fn lists_page_through_all_resources_in_name_order() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let empty = client.get("/v1/resources").await;
     assert_eq!(empty.is(200).body, json!({"items": [], "next_cursor": null}));
@@ -304,7 +304,7 @@ async fn lists_page_through_all_resources_in_name_order() {
 
 #[tokio::test]
 async fn delete_returns_204_and_then_404() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     // A retry with the same idempotency key gets 204 again. Only a new request gets 404.
@@ -327,7 +327,7 @@ async fn delete_returns_204_and_then_404() {
 
 #[tokio::test]
 async fn delete_rejects_waiters_and_drops_held_leases() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     let held = client.granted("r", json!({})).await;
@@ -357,7 +357,7 @@ async fn delete_rejects_waiters_and_drops_held_leases() {
 
 #[tokio::test]
 async fn retrying_a_change_with_its_key_returns_the_same_response() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let (put, patch) = ([(KEY, "put")], [(KEY, "patch")]);
     let body = json!({"limits": concurrency(1)});
@@ -392,7 +392,7 @@ async fn retrying_a_change_with_its_key_returns_the_same_response() {
 
 #[tokio::test]
 async fn accepts_every_kind_of_valid_name() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     for name in ["A", "0", "a.b_c:d-E9", &"x".repeat(128)] {
         node.client.create(name, rate(1, 1000)).await;
         let fetched = node.client.get(&format!("/v1/resources/{name}")).await;
@@ -405,7 +405,7 @@ async fn accepts_every_kind_of_valid_name() {
 
 #[tokio::test]
 async fn changing_a_limit_keeps_its_usage() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", rate(10, 3_600_000)).await;
     // 6 units are used, so a quota of 8 leaves 2. Then 8 are used, so a quota of 9 leaves 1.
@@ -420,7 +420,7 @@ async fn changing_a_limit_keeps_its_usage() {
 
 #[tokio::test]
 async fn the_name_queue_is_allowed_for_a_dimension_but_not_for_a_new_limit() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let limit = json!({"kind": "rate", "quota": 9, "window_ms": 60_000, "cost": "queue"});
     client.create("r", json!({"jobs": limit})).await;
@@ -435,7 +435,7 @@ async fn the_name_queue_is_allowed_for_a_dimension_but_not_for_a_new_limit() {
 
 #[tokio::test]
 async fn an_unknown_path_gets_a_hint() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     for (path, hint) in [("/v1/resources/r/", "trailing slash"), ("/v1/resources/a/b", "%2F")] {
         node.client.get(path).await.problem(404, "not-found").assert_detail(&[hint]);
     }

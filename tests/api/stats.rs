@@ -1,13 +1,13 @@
 //! `GET /v1/resources/{name}/stats`.
 
-use crate::harness::{InProcessNode, concurrency, eventually};
+use crate::harness::{Node, concurrency, eventually};
 use serde_json::json;
 
 const MONTH_MS: u64 = 2_678_400_000;
 
 #[tokio::test]
 async fn stats_show_the_queue_and_the_usage_of_each_limit() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let limits = json!({
         "tpm": {"kind": "rate", "algorithm": "token_bucket", "quota": 10, "window_ms": MONTH_MS},
@@ -54,7 +54,7 @@ async fn stats_show_the_queue_and_the_usage_of_each_limit() {
 
 #[tokio::test]
 async fn stats_show_recent_throughput_and_wait_times() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
 
@@ -86,7 +86,7 @@ async fn stats_show_recent_throughput_and_wait_times() {
 
 #[tokio::test]
 async fn the_oldest_wait_ignores_priority() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
     client.granted("r", json!({})).await;

@@ -8,7 +8,7 @@ use ratequeue_api::path::segment;
 use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
-use crate::harness::{Client, InProcessNode, concurrency, rate};
+use crate::harness::{Client, Node, concurrency, rate};
 
 const STATS: &str = "/v1/templates/tenants/stats";
 const WEEK_MS: u64 = 7 * 86_400_000;
@@ -53,7 +53,7 @@ fn joined<'a>(pages: &'a [Value], list: &str) -> Vec<&'a str> {
 
 #[tokio::test]
 async fn the_fullest_are_ranked_by_their_own_caps() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     define_tenants(client, rate(1_000, WEEK_MS)).await;
     // These match `tenant:*` or sort next to it, but belong to no template or to another.
@@ -95,7 +95,7 @@ async fn the_fullest_are_ranked_by_their_own_caps() {
 
 #[tokio::test]
 async fn a_cap_that_runs_out_goes_before_a_full_slot_and_pauses_need_no_usage() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let mut limits = rate(100, WEEK_MS);
     limits["slot"] = json!({"kind": "concurrency", "quota": 1});
@@ -120,7 +120,7 @@ async fn a_cap_that_runs_out_goes_before_a_full_slot_and_pauses_need_no_usage() 
 #[tokio::test]
 async fn a_scan_is_reused_until_the_template_changes() {
     simulate!();
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     define_tenants(client, concurrency(1)).await;
     let start = std::time::Instant::now();
@@ -139,7 +139,7 @@ async fn a_scan_is_reused_until_the_template_changes() {
 
 #[tokio::test]
 async fn the_key_must_read_every_name_of_the_template() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let client = &node.client;
     define_tenants(client, concurrency(1)).await;
     client.scoped("read", &["tenant:*"]).await.get(STATS).await.is(200);
@@ -151,7 +151,7 @@ async fn the_key_must_read_every_name_of_the_template() {
 
 #[tokio::test]
 async fn one_cursor_continues_both_lists_and_the_minimum_filters_only_the_fullest() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     define_tenants(client, rate(1_000, WEEK_MS)).await;
     charge(client, [("a", 799), ("b", 800), ("c", 1_000)]).await;
@@ -180,7 +180,7 @@ async fn one_cursor_continues_both_lists_and_the_minimum_filters_only_the_fulles
 
 #[tokio::test]
 async fn a_tenant_that_passes_the_cursor_between_two_scans_is_not_missed() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     define_tenants(client, rate(1_000, WEEK_MS)).await;
     charge(client, [("a%20a", 810), ("b", 100), ("c", 900), ("d", 850)]).await;
@@ -199,7 +199,7 @@ async fn a_tenant_that_passes_the_cursor_between_two_scans_is_not_missed() {
 
 #[tokio::test]
 async fn the_client_lists_more_instances_than_a_scan_ranks() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     define_tenants(&node.client, rate(1_000, WEEK_MS)).await;
     charge(&node.client, (0..10_001).map(|n| (n, if n == 77 { 820 } else { 990 }))).await;
     let client = ratequeue_api::client::Client::new(

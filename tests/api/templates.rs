@@ -4,7 +4,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::metrics::{sample, samples};
-use crate::harness::{Client, InProcessNode, concurrency, eventually, rate};
+use crate::harness::{Client, Node, concurrency, eventually, rate};
 
 const USERS: &str = "/v1/templates/users";
 const HOUR_MS: u64 = 3_600_000;
@@ -14,8 +14,8 @@ fn template(pattern: &str, limits: Value) -> Value {
 }
 
 /// Starts a node with the template `users`, which gives these limits to each name in `user:*`.
-async fn node_with_users(limits: Value) -> InProcessNode {
-    let node = InProcessNode::start().await;
+async fn node_with_users(limits: Value) -> Node {
+    let node = Node::start().await;
     node.client.put(USERS, template("user:*", limits)).await.is(201);
     node
 }
@@ -168,7 +168,7 @@ async fn invalid_templates_change_nothing() {
 
 #[tokio::test]
 async fn an_override_has_the_placement_of_its_template() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let global = json!({"match": "user:*", "placement": "global", "limits": concurrency(1)});
     client.put(USERS, global).await.is(201);
@@ -178,7 +178,7 @@ async fn an_override_has_the_placement_of_its_template() {
 
 #[tokio::test]
 async fn a_key_must_cover_every_name_of_a_template() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let admin = &node.client;
     admin.put(USERS, template("user:*", concurrency(1))).await.is(201);
     let client_for = async |pattern: &str| {

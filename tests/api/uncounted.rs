@@ -3,13 +3,13 @@
 use serde_json::json;
 
 use crate::harness::billing::cap;
-use crate::harness::{InProcessNode, eventually};
+use crate::harness::{Node, eventually};
 
 const DETAIL: [&str; 2] = ["any dimension in load (prompt)", "The limits count: output"];
 
 #[tokio::test]
 async fn an_uncounted_load_is_rejected_on_every_path() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", cap(1_000_000, "output")).await;
     client.define("fast", json!({"limits": cap(1_000_000, "output"), "grants": "fast"})).await;
@@ -40,7 +40,7 @@ async fn an_uncounted_load_is_rejected_on_every_path() {
 
 #[tokio::test]
 async fn the_loads_of_wrapped_requests_without_output_pass() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     node.client.create("r", cap(1_000, "output_tokens")).await;
     // The clients and the proxy send these for an embedding, and for a request without a prompt.
     for load in [json!({"input": 900, "output": 0}), json!({})] {
@@ -50,7 +50,7 @@ async fn the_loads_of_wrapped_requests_without_output_pass() {
 
 #[tokio::test]
 async fn a_change_rejects_a_waiter_whose_load_it_leaves_uncounted() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", cap(1_000, "prompt")).await;
     let request = json!({"load": {"prompt": 900}, "wait_ms": 60_000});

@@ -7,7 +7,7 @@ use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::metrics::{sample, samples};
-use crate::harness::{Client, InProcessNode, eventually};
+use crate::harness::{Client, Node, eventually};
 
 const USAGE: &str = "/v1/resources/r/usage";
 
@@ -27,8 +27,8 @@ fn monthly() -> Value {
 }
 
 /// Starts a node whose resource `r` is defined by [`monthly`]. Each lane stands for a tenant.
-async fn node_with_tenants() -> InProcessNode {
-    let node = InProcessNode::start().await;
+async fn node_with_tenants() -> Node {
+    let node = Node::start().await;
     node.client.put("/v1/resources/r", monthly()).await.is(201);
     node
 }
@@ -46,7 +46,7 @@ fn lane_usage(quota: u64, used: u64) -> Value {
 
 #[tokio::test]
 async fn a_token_bucket_reports_the_usage_of_its_last_window() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let bucket = |cost, quota, burst| {
         json!({"kind": "rate", "algorithm": "token_bucket", "window_ms": 60_000, "cost": cost,
@@ -186,7 +186,7 @@ async fn leases_are_listed_by_lane() {
 
 #[tokio::test]
 async fn an_unused_instance_has_usage_but_is_not_created() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let mut template = monthly();
     template["match"] = json!("t:*");

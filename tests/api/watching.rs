@@ -1,12 +1,12 @@
 //! The cluster view, the health checks, and the headers that every response has.
 
-use crate::harness::{InProcessNode, concurrency, eventually, rate};
+use crate::harness::{Node, concurrency, eventually, rate};
 use reqwest::Method;
 use serde_json::{Value, json};
 
 #[tokio::test]
 async fn the_cluster_view_shows_regions_nodes_and_groups() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     // A new leader first raises the feature level to the highest that it supports, `LEVEL`.
     let view = eventually("the feature level is raised", || async {
         let view = node.client.get("/v1/cluster").await;
@@ -36,14 +36,14 @@ async fn the_cluster_view_shows_regions_nodes_and_groups() {
 
 #[tokio::test]
 async fn a_running_node_is_healthy_and_ready() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     assert_eq!(node.client.get("/healthz").await.is(200).text, "alive\n");
     assert_eq!(node.client.get("/readyz").await.is(200).text, "ready\n");
 }
 
 #[tokio::test]
 async fn every_response_names_the_serving_node_and_the_leader() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("r", rate(1, 60000)).await;
     let lease = client.granted("r", json!({})).await.id();
@@ -82,7 +82,7 @@ async fn every_response_names_the_serving_node_and_the_leader() {
 /// A rejection is also a decision, so it has a log index too.
 #[tokio::test]
 async fn every_write_response_has_its_log_index() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let limits = json!({"limits": concurrency(1)});
     let mut last = client.put("/v1/resources/r", limits.clone()).await.log_index();

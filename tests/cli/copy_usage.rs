@@ -7,7 +7,7 @@ use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::{assert_exit, assert_stderr, cli, text};
-use crate::harness::{Client, InProcessNode, Proxy};
+use crate::harness::{Client, Node, Proxy};
 
 const COPY: &str = "resource copy-usage old:* new:*";
 
@@ -46,7 +46,7 @@ async fn gauge(client: &Client, name: &str) -> (u64, u64) {
 
 #[tokio::test]
 async fn every_mix_of_usage_override_and_pause_is_copied_once() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let (client, mut rng) = (&node.client, StdRng::seed_from_u64(1));
     template(client, "old", monthly(100)).await;
     worldwide_template(client, 80).await;
@@ -119,7 +119,7 @@ async fn every_mix_of_usage_override_and_pause_is_copied_once() {
 
 #[tokio::test]
 async fn two_names_share_only_their_rate_limits() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     for line in [
         "resource create a --rate 9/1h --load-rate 99/1h --concurrency 5",
@@ -141,7 +141,7 @@ async fn two_names_share_only_their_rate_limits() {
 
 #[tokio::test]
 async fn spend_beyond_the_cap_is_copied_in_full() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let mut limits = monthly(10);
     limits["cap"]["cost"] = json!("spend");
@@ -154,7 +154,7 @@ async fn spend_beyond_the_cap_is_copied_in_full() {
 
 #[tokio::test]
 async fn lasting_usage_reaches_a_renamed_limit_or_the_copy_fails() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let daily = json!({"kind": "rate", "quota": 9, "period": "day"});
     let limits = |name: &str, limit: Value| json!({name: limit, "daily": daily});
@@ -181,7 +181,7 @@ async fn lasting_usage_reaches_a_renamed_limit_or_the_copy_fails() {
 
 #[tokio::test]
 async fn a_copy_that_cannot_be_complete_changes_nothing() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     for name in ["old", "old:pro", "new"] {
         template(client, name, cap(100)).await;
@@ -218,7 +218,7 @@ async fn a_copy_that_cannot_be_complete_changes_nothing() {
 
 #[tokio::test]
 async fn a_name_that_fails_does_not_stop_the_others() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     template(client, "o", monthly(100)).await;
     worldwide_template(client, 100).await;
@@ -239,7 +239,7 @@ async fn a_name_that_fails_does_not_stop_the_others() {
 
 #[tokio::test]
 async fn a_key_must_read_every_name_but_needs_no_template() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let client = &node.client;
     template(client, "old", monthly(100)).await;
     worldwide_template(client, 100).await;
@@ -268,7 +268,7 @@ async fn a_key_must_read_every_name_but_needs_no_template() {
 #[tokio::test]
 async fn slow_an_interrupted_copy_is_completed_by_the_next() {
     simulate!();
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     template(client, "old", cap(100)).await;
     template(client, "new", cap(100)).await;

@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::{assert_exit, assert_stderr, cli, run_with_stdin, text};
-use crate::harness::{Client, InProcessNode, Node};
+use crate::harness::{Client, Node};
 
 /// A working setup. Its regional resources have a global budget for each tenant.
 fn setup() -> Value {
@@ -274,7 +274,7 @@ async fn an_override_has_the_regional_copies_of_its_template_unless_it_says_othe
 
 #[tokio::test]
 async fn an_override_inherits_from_a_template_that_its_key_cannot_read() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let client = &node.client;
     let limits = json!({"cap": {"kind": "rate", "quota": 9, "period": "day"}});
     client.define("t", json!({"match": "t:*", "limits": limits, "placement": "global", "regional_copies": true})).await;

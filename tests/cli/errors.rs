@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 
 use super::resources::FILE;
 use super::{assert_exit, assert_stderr, node_with_one_slot, run_cli, text};
-use crate::harness::{InProcessNode, Node, concurrency, ratequeue_command, run};
+use crate::harness::{Node, concurrency, ratequeue_command, run};
 
 /// The deadline for reporting a dead node, which normally takes about a second. It is well
 /// below the retry timeout of 10 s.
@@ -204,7 +204,7 @@ async fn a_ca_with_a_plain_url_causes_one_warning() {
 
 #[tokio::test]
 async fn a_missing_key_is_reported_once() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let output = run_cli(&node.client, &["resource", "list"]).await;
     let message = assert_stderr(&output, 1, &["(unauthenticated)", "--api-key", "key create"]);
     assert_eq!(message.matches("Missing or invalid API key").count(), 1, "{message}");

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::sharing::{assert_contains, assert_fails, cli as ok};
 use super::{assert_exit, assert_stderr, cli, run_with_stdin};
-use crate::harness::{Client, InProcessNode, Node};
+use crate::harness::{Client, Node};
 
 const PRICES: &str = "input=1,output=2,cache_read=1";
 
@@ -380,7 +380,7 @@ async fn copy_usage_copies_the_plan_and_the_own_fields() {
 
 #[tokio::test]
 async fn a_key_that_may_only_read_detects_drift() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let file = |cap: &str| {
         json!({
             "templates": {"t": {"match": "t:*", "spend": "10/month"}},

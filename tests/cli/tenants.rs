@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{assert_exit, assert_stderr, cli, run_with_stdin};
-use crate::harness::{InProcessNode, Node, concurrency};
+use crate::harness::{Node, concurrency};
 
 /// Starts a node on which each tenant may spend 100 a month.
 async fn with_tenants() -> Node {
@@ -150,7 +150,7 @@ async fn a_check_fails_for_a_change_or_for_an_override_that_no_file_defines() {
 
 #[tokio::test]
 async fn a_key_deletes_a_resource_that_it_cannot_read() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     node.client.create("r", concurrency(1)).await;
     let scopes = json!([{"action": "resources", "resources": ["r"]}]);
     let key = node.client.post("/v1/keys", json!({"name": "writer", "scopes": scopes})).await;

@@ -86,7 +86,7 @@ async fn an_unreachable_address_is_not_advertised() {
         "node {moved} is not reachable as a node of this cluster at its peer address {unused_address}"
     );
     eventually("the node logs the reason", || async {
-        cluster.node(moved).log().contains(&message).then_some(())
+        cluster.node(moved).stderr().contains(&message).then_some(())
     })
     .await;
     let leader = cluster.leader().await;

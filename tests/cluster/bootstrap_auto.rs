@@ -28,7 +28,7 @@ async fn nodes_bootstrap_automatically_once_all_are_running() {
         cluster.node_mut(id).start().await;
     }
     eventually("node 1 logs that node 3 is unreachable", || async {
-        cluster.node(1).log().contains("nodes [3] are unreachable").then_some(())
+        cluster.node(1).stderr().contains("nodes [3] are unreachable").then_some(())
     })
     .await;
     cluster.node_mut(3).start().await;
@@ -70,7 +70,7 @@ async fn a_node_that_lost_its_data_forms_no_second_cluster() {
     fs::remove_dir_all(&cluster.node(1).data).unwrap();
     cluster.node_mut(1).start().await;
     eventually("node 1's log recommends replace-node", || async {
-        cluster.node(1).log().contains("cluster replace-node").then_some(())
+        cluster.node(1).stderr().contains("cluster replace-node").then_some(())
     })
     .await;
     assert!(cluster.at(1).get("/v1/cluster").await.is(200).body["cluster_id"].is_null());

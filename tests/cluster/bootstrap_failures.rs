@@ -4,11 +4,10 @@ use std::fs;
 
 use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
-use tokio::process::Command;
 
 use crate::bootstrap::{assert_not_bootstrapped, assert_one_cluster, cluster_ids};
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure};
-use crate::harness::{ApiResponse, concurrency, eventually, run};
+use crate::harness::{ApiResponse, concurrency, eventually, ratequeue_command, run};
 use crate::member::Member;
 
 /// The number of attempts to interrupt a bootstrap before the global group exists. That time window
@@ -114,14 +113,9 @@ async fn an_interrupted_bootstrap_resumes() {
 async fn adopted_nodes_finish_the_bootstrap_after_init_is_killed() {
     simulate!();
     let cluster = Cluster::started(3).await;
-    let mut init = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
+    let mut init = ratequeue_command();
 
-    let mut init = init
-        .args(["cluster", "init", "--cluster"])
-        .arg(&cluster.file)
-        .kill_on_drop(true)
-        .spawn()
-        .unwrap();
+    let mut init = init.args(["cluster", "init", "--cluster"]).arg(&cluster.file).spawn().unwrap();
 
     eventually("every node has a cluster id", || async {
         let ids = cluster_ids(&cluster).await;
@@ -153,13 +147,9 @@ async fn a_node_that_loses_its_directory_before_the_global_group_exists_bootstra
     for _ in 0..ATTEMPTS_MAX {
         let mut cluster = Cluster::configured_in(&[("eu", 2), ("us", 1)]);
         cluster.start().await;
-        let mut init = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
-        let mut init = init
-            .args(["cluster", "init", "--cluster"])
-            .arg(&cluster.file)
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
+        let mut init = ratequeue_command();
+        let mut init =
+            init.args(["cluster", "init", "--cluster"]).arg(&cluster.file).spawn().unwrap();
         eventually("the first region has a group", || async {
             is_formed(&cluster, 1, "eu").await.then_some(())
         })

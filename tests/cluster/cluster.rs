@@ -12,7 +12,7 @@ use ratequeue_api::client;
 use serde_json::Value;
 
 use crate::addresses::{Addresses, loopback};
-use crate::harness::{Client, TestDir, eventually, run, run_in};
+use crate::harness::{BINARY, Client, TestDir, eventually, run, run_in};
 use crate::load::History;
 use crate::member::Member;
 
@@ -42,6 +42,7 @@ pub struct Cluster {
     /// The CA certificate, if the cluster uses TLS.
     ca: Option<PathBuf>,
     ip: IpAddr,
+    // Declared after `members`, whose destructors read the logs in this directory.
     test_dir: TestDir,
 }
 
@@ -382,11 +383,10 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let mut status = std::process::Command::new(env!("CARGO_BIN_EXE_ratequeue"));
+            let mut status = std::process::Command::new(BINARY);
             let status =
                 status.args(["cluster", "status", "--json", "--cluster"]).arg(&self.file).output();
             println!("{}", status.map(|output| stdout(&output)).unwrap_or_default());
-            self.members.values().for_each(Member::print_log_tail);
         }
     }
 }

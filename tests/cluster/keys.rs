@@ -6,10 +6,9 @@ use std::fs;
 use ratequeue_test_clock::simulate;
 use serde_json::json;
 
-use crate::cluster::{Cluster, REGION, assert_success};
+use crate::cluster::{Cluster, assert_success};
 use crate::harness::{ApiResponse, Client, eventually};
-use crate::netns::Cut;
-use crate::partition::network;
+use crate::network::Network;
 
 async fn create_reader_key(admin: &Client) -> ApiResponse {
     let scopes = json!([{"action": "read"}]);
@@ -27,11 +26,8 @@ pub async fn catch_up(admin: &Client) {
 
 #[tokio::test]
 async fn a_revoked_key_stays_valid_only_on_a_partitioned_node() {
-    let Some(network) = network() else { return };
-    let nodes = (1..=3).map(|id| {
-        (u64::from(id), REGION.to_owned(), network.addresses(id), Some(network.namespace(id)))
-    });
-    let mut cluster = Cluster::of("test", network.addresses(1).http.ip(), nodes.collect());
+    simulate!();
+    let Some((network, mut cluster)) = Network::with_three_nodes() else { return };
     let key = cluster.start_with_keys().await;
     let admin = |id| cluster.at(id).with_key(&key);
     cluster.at(1).get("/v1/resources").await.problem(401, "unauthenticated");
@@ -52,7 +48,7 @@ async fn a_revoked_key_stays_valid_only_on_a_partitioned_node() {
     let created = last.unwrap();
     let reader = |id| cluster.at(id).with_key(created.str("key"));
     // Revoke the last key while node 3 is partitioned.
-    network.cut(3, Cut::Link);
+    network.cut(3);
     eventually("the key is revoked", || async {
         // If a response was lost, the retry gets 404 because the key is already revoked.
         let revoked = admin(1).delete(&format!("/v1/keys/{}", created.str("id"))).await;
@@ -65,7 +61,7 @@ async fn a_revoked_key_stays_valid_only_on_a_partitioned_node() {
     }
     reader(3).get("/v1/keys/self").await.is(200);
 
-    network.heal(3);
+    network.heal();
     eventually("node 3 rejects the revoked key", || async {
         (reader(3).get("/v1/keys/self").await.status == 401).then_some(())
     })

@@ -61,9 +61,9 @@ async fn the_level_rises_once_the_last_member_supports_it() {
     cluster.node_mut(OLD_NODE).spawn();
     assert_eq!(cluster.node_mut(OLD_NODE).wait_for_exit().await.code(), Some(78));
     assert!(
-        cluster.node(OLD_NODE).log().contains("feature level"),
+        cluster.node(OLD_NODE).stderr().contains("feature level"),
         "{}",
-        cluster.node(OLD_NODE).log()
+        cluster.node(OLD_NODE).stderr()
     );
     cluster.node_mut(OLD_NODE).level_max = None;
     cluster.node_mut(OLD_NODE).start().await;
@@ -96,7 +96,7 @@ async fn a_node_that_does_not_support_the_level_cannot_join_or_restart() {
     cluster.node_mut(OLD_NODE).level_max = Some(PREVIOUS);
     cluster.node_mut(OLD_NODE).spawn();
     assert_eq!(cluster.node_mut(OLD_NODE).wait_for_exit().await.code(), Some(78));
-    let log = cluster.node(OLD_NODE).log();
+    let log = cluster.node(OLD_NODE).stderr();
     assert!(log.contains("start it without --feature-level-max"), "{log}");
     cluster.node_mut(OLD_NODE).level_max = None;
     cluster.node_mut(OLD_NODE).start().await;

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //!   cluster.rs       starts a cluster and checks that its nodes agree
-//!   member.rs        runs one node as a process
+//!   member.rs        builds the command line of one node
 //!   addresses.rs     allocates listen addresses
-//!   netns.rs         builds network namespaces that can be partitioned
+//!   network.rs       delays and partitions the traffic between nodes
 //!   load.rs          runs clients that acquire and release, and records their history
 //! ```
 //!
@@ -41,7 +41,7 @@ mod member;
 mod members;
 mod metrics;
 mod names;
-mod netns;
+mod network;
 mod pace;
 mod partition;
 mod pause;

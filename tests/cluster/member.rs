@@ -1,34 +1,18 @@
-//! One node of a cluster, as a process.
+//! One node of a cluster: its command line and its HTTP client.
 
-use std::fs::{self, File};
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use reqwest::Method;
-use rustix::process::Signal;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
 use crate::addresses::Addresses;
-use crate::harness::{ApiResponse, Client, assert_no_api_key, eventually, suspend};
+use crate::harness::{ApiResponse, Client, NodeProcess, eventually, wrapped_command};
 
-/// The path of the binary under test.
-pub const BINARY: &str = env!("CARGO_BIN_EXE_ratequeue");
-
-/// A shell script that mounts the files `$0` and `$1` over `/etc/hosts` and `/etc/resolv.conf`,
-/// then executes its remaining arguments.
-const MOUNT_DNS_FILES: &str =
-    r#"mount --bind "$0" /etc/hosts && mount --bind "$1" /etc/resolv.conf && shift && exec "$@""#;
-
-/// A shell script that sets the host name to `$0`, then executes its remaining arguments.
-const SET_HOST_NAME: &str = r#"hostname "$0" && exec "$@""#;
-
-/// The time that a process may take to exit.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The length of the log tail that is printed when a test fails.
-const LOG_TAIL_BYTES: usize = 8 * 1024;
-
-/// A node of a test cluster. Dropping it kills the process.
+/// A node of a test cluster. It dereferences to its [`NodeProcess`], which has the signals and the
+/// log.
 #[derive(Debug)]
 pub struct Member {
     pub id: u64,
@@ -38,28 +22,19 @@ pub struct Member {
     /// The node's data directory.
     pub data: PathBuf,
     cluster_file: PathBuf,
-    log: PathBuf,
     /// The node's network namespace, if it has its own.
-    namespace: Option<String>,
-    /// The files that replace `/etc/hosts` and `/etc/resolv.conf`, if the node runs in a namespace.
-    pub dns_files: Option<[PathBuf; 2]>,
-    /// The host name from which the node derives its id, in place of `--id`.
-    pub host: Option<String>,
+    pub namespace: Option<String>,
+    /// A command that executes the binary in place, inside the namespace.
+    pub wrapper: Vec<String>,
+    /// Omits `--id`, so that the node derives its id from its host name.
+    pub omits_id: bool,
     /// Additional arguments, used from the next start.
     pub args: Vec<String>,
     /// Additional environment variables, used from the next start.
     pub env: Vec<(&'static str, String)>,
     /// Caps the supported feature level from the next start, to simulate an older version.
     pub level_max: Option<u32>,
-    child: Option<Child>,
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        if !std::thread::panicking() {
-            assert_no_api_key("the log of a node", &self.log());
-        }
-    }
+    process: NodeProcess,
 }
 
 impl Member {
@@ -77,14 +52,13 @@ impl Member {
             client: Client::new(format!("http://{}", addresses.http)),
             data: dir.join(format!("node-{id}")),
             cluster_file: cluster_file.to_owned(),
-            log: dir.join(format!("node-{id}.log")),
             namespace,
-            dns_files: None,
-            host: None,
+            wrapper: Vec::new(),
+            omits_id: false,
             args: Vec::new(),
             env: Vec::new(),
             level_max: None,
-            child: None,
+            process: NodeProcess::new(format!("node {id}"), dir.join(format!("node-{id}.log"))),
         }
     }
 
@@ -92,59 +66,30 @@ impl Member {
         self.client.url()
     }
 
-    /// Returns a command that runs the binary in this node's namespace, without this process's
-    /// `RATEQUEUE_*` variables.
+    /// Returns a command that runs the binary in this node's namespace and environment.
     pub fn base_command(&self) -> Command {
-        let mut command = match &self.namespace {
-            None => Command::new(BINARY),
-            Some(name) => {
-                let mut command = Command::new("ip");
-                // `ip` executes the node in place, so the process id is the node's. It also gives
-                // the node a private mount namespace.
-                command.args(["netns", "exec", name]);
-                if let Some(host) = &self.host {
-                    command.args(["unshare", "--uts", "sh", "-c", SET_HOST_NAME, host]);
-                }
-                if let Some([hosts, resolver]) = &self.dns_files {
-                    command.args(["sh", "-c", MOUNT_DNS_FILES]).args([hosts, resolver]);
-                }
-                command.arg(BINARY);
-                command
-            }
-        };
-
-        for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("RATEQUEUE_") {
-                command.env_remove(name);
-            }
-        }
-
+        let enter = self.namespace.iter().flat_map(|name| ["ip", "netns", "exec", name]);
+        let wrapper: Vec<&str> = enter.chain(self.wrapper.iter().map(String::as_str)).collect();
+        let mut command = wrapped_command(&wrapper);
         if self.namespace.is_some() {
             // The namespace is reachable only from this machine.
             command.env("RATEQUEUE_INSECURE", "true").env("RATEQUEUE_AUTH", "off");
         }
-        // The drain time is set by a variable because versions without it would reject a flag.
-        command
-            .env_remove("RUST_BACKTRACE")
-            .env("RATEQUEUE_DRAIN", "0")
-            .envs(self.env.clone())
-            .stdin(Stdio::null())
-            .kill_on_drop(true);
+        command.env_remove("RUST_BACKTRACE").envs(self.env.clone());
         command
     }
 
-    /// Returns the `ratequeue node` command, with its stderr appended to the log.
+    /// Returns the `ratequeue node` command.
     fn node_command(&self) -> Command {
         let mut command = self.base_command();
-        let log = File::options().create(true).append(true).open(&self.log).unwrap();
         command.args(["node", "--cluster"]).arg(&self.cluster_file).arg("--data").arg(&self.data);
-        if self.host.is_none() {
+        if !self.omits_id {
             command.args(["--id", &self.id.to_string()]);
         }
         if let Some(level) = self.level_max {
             command.args(["--feature-level-max", &level.to_string()]);
         }
-        command.args(&self.args).stdout(Stdio::null()).stderr(log);
+        command.args(&self.args).stdout(Stdio::null());
         command
     }
 
@@ -157,8 +102,8 @@ impl Member {
 
     /// Spawns the process without waiting for it to start up.
     pub fn spawn(&mut self) {
-        assert!(self.child.is_none(), "node {} is already running", self.id);
-        self.child = Some(self.node_command().spawn().unwrap());
+        let mut command = self.node_command();
+        self.process.spawn_command(&mut command);
     }
 
     /// Starts the node and waits until it serves requests.
@@ -195,59 +140,18 @@ impl Member {
     pub fn is_current(&self) -> bool {
         self.level_max.is_none()
     }
+}
 
-    pub fn is_running(&self) -> bool {
-        self.child.is_some()
+impl Deref for Member {
+    type Target = NodeProcess;
+
+    fn deref(&self) -> &NodeProcess {
+        &self.process
     }
+}
 
-    pub fn signal(&self, signal: Signal) {
-        crate::harness::signal(self.child(), signal);
-    }
-
-    fn child(&self) -> &Child {
-        self.child.as_ref().expect("the node is running")
-    }
-
-    pub fn suspend(&self) {
-        suspend(self.child());
-    }
-
-    /// Sends SIGKILL and waits for the process to exit.
-    pub async fn kill(&mut self) {
-        self.signal(Signal::KILL);
-        self.wait_for_exit().await;
-    }
-
-    /// Sends SIGTERM and asserts a clean exit.
-    pub async fn stop(&mut self) {
-        self.signal(Signal::TERM);
-        assert_eq!(
-            self.wait_for_exit().await.code(),
-            Some(0),
-            "node {} did not exit cleanly on SIGTERM",
-            self.id
-        );
-    }
-
-    /// Waits for the process to exit.
-    pub async fn wait_for_exit(&mut self) -> ExitStatus {
-        let mut child = self.child.take().expect("the node is running");
-        let status = tokio::time::timeout(EXIT_TIMEOUT, child.wait()).await;
-        status.unwrap_or_else(|_| panic!("node {} did not exit in time", self.id)).unwrap()
-    }
-
-    /// Returns the node's log from all of its runs.
-    pub fn log(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default()
-    }
-
-    /// Prints the tail of the node's log, for a failed test.
-    pub fn print_log_tail(&self) {
-        let log = self.log();
-        let mut from = log.len().saturating_sub(LOG_TAIL_BYTES);
-        while !log.is_char_boundary(from) {
-            from += 1;
-        }
-        eprintln!("--- log of node {} ---\n{}--- end ---", self.id, &log[from..]);
+impl DerefMut for Member {
+    fn deref_mut(&mut self) -> &mut NodeProcess {
+        &mut self.process
     }
 }

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use crate::addresses::{Addresses, loopback};
 use crate::bootstrap_failures::adopt;
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success};
-use crate::harness::{concurrency, eventually, signal};
+use crate::harness::{concurrency, eventually, ratequeue_command};
 use crate::load::{Limits, Load};
 
 const LIMITS: Limits = Limits { slots: 5, rate: 50, window: Duration::from_millis(50) };
@@ -219,7 +219,7 @@ async fn an_unreachable_or_wiped_node_cannot_be_added() {
         cluster.node_mut(4).wait_for_exit().await.code(),
         Some(78),
         "{}",
-        cluster.node(4).log()
+        cluster.node(4).stderr()
     );
 
     // Try an empty node that has the id of a member.
@@ -363,14 +363,14 @@ async fn nightly_a_node_that_is_far_behind_catches_up() {
         start.elapsed()
     );
     assert!(
-        !cluster.node(4).log().contains("snapshot installed"),
+        !cluster.node(4).stderr().contains("snapshot installed"),
         "node 4 must catch up from the log"
     );
     drop(writers);
 
     // Node 5 needs a snapshot, because the start of the log has been purged.
     let has_second_checkpoint =
-        |cluster: &Cluster| cluster.node(leader).log().contains("sequence=2");
+        |cluster: &Cluster| cluster.node(leader).stderr().contains("sequence=2");
     wait_until("the second checkpoint", CHECKPOINT_TIMEOUT, async || {
         has_second_checkpoint(&cluster)
     })
@@ -380,7 +380,7 @@ async fn nightly_a_node_that_is_far_behind_catches_up() {
     assert_success(&cluster.cli(&["add-node", "--id", "5"]).await);
     println!("members: a node that needed a snapshot votes after {:.1?}", start.elapsed());
     assert!(
-        cluster.node(5).log().contains("snapshot installed"),
+        cluster.node(5).stderr().contains("snapshot installed"),
         "node 5 must catch up from a snapshot"
     );
 
@@ -411,10 +411,8 @@ async fn a_membership_change_survives_the_loss_of_its_command_and_its_leader() {
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("kept", concurrency(1)).await;
     cluster.configure_node(4).start().await;
-    let mut add = tokio::process::Command::new(env!("CARGO_BIN_EXE_ratequeue"));
-    add.args(["cluster", "add-node", "--id", "4", "--cluster"])
-        .arg(&cluster.file)
-        .kill_on_drop(true);
+    let mut add = ratequeue_command();
+    add.args(["cluster", "add-node", "--id", "4", "--cluster"]).arg(&cluster.file);
     let mut add = add.spawn().unwrap();
     eventually("node 4 is a learner of the global group", || async {
         let views = cluster.at(1).get("/v1/cluster").await.is(200).body.clone();
@@ -451,12 +449,11 @@ async fn a_dev_node_grows_into_a_three_node_cluster() {
     let (addresses, data) = (cluster.node(1).addresses, cluster.node(1).data.clone());
     let mut dev = cluster.node(1).base_command();
     dev.args(["dev", "--http", &addresses.http.to_string(), "--data"]).arg(data);
-    let mut dev = dev.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    cluster.node_mut(1).spawn_command(dev.stdout(Stdio::null()));
     cluster.node(1).ready().await;
     cluster.at(1).create("tried", concurrency(1)).await;
     let kept = cluster.at(1).granted("tried", json!({"ttl_ms": 600_000})).await.id();
-    signal(&dev, Signal::TERM);
-    assert!(dev.wait().await.unwrap().success());
+    cluster.node_mut(1).stop().await;
 
     for id in [2, 3] {
         cluster.configure_node_in("local", id);

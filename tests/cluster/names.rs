@@ -1,8 +1,8 @@
 //! Three nodes that know each other only by host name. Names may resolve late, and nodes may move
 //! to new addresses.
 //!
-//! Each node has its own network namespace. They share one hosts file, which stands in for DNS. Any
-//! other name goes to a DNS server that never responds.
+//! The nodes run in a network namespace, and share a hosts file that stands in for DNS. Any other
+//! name goes to a DNS server that never responds.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,8 +18,15 @@ use tokio::task::JoinHandle;
 
 use crate::cluster::{Cluster, REGION, assert_success};
 use crate::harness::{ApiResponse, concurrency, eventually};
-use crate::member::Member;
-use crate::netns::Network;
+use crate::network::{Network, Site, ip};
+
+/// A shell script that mounts the files `$0` and `$1` over `/etc/hosts` and `/etc/resolv.conf`,
+/// then executes its remaining arguments. `ip netns exec` makes the mounts private to the process.
+const MOUNT_DNS_FILES: &str =
+    r#"mount --bind "$0" /etc/hosts && mount --bind "$1" /etc/resolv.conf && shift && exec "$@""#;
+
+/// A shell script that sets the host name to `$0`, then executes its remaining arguments.
+const SET_HOST_NAME: &str = r#"hostname "$0" && exec "$@""#;
 
 /// A Python script that binds the DNS port and never responds.
 const SILENT_DNS_SERVER: &str = "import socket, time; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('127.0.0.1', 53)); time.sleep(600)";
@@ -35,37 +42,28 @@ fn url(id: u64) -> String {
 /// A cluster with its network and its host names.
 struct NamedCluster {
     cluster: Cluster,
-    network: Network,
+    site: Site,
     /// The host number of each node whose name resolves. It selects the node's IP addresses, and
     /// equals the node's id until the node moves.
-    hosts: BTreeMap<u64, u8>,
-    /// The files that replace `/etc/hosts` and `/etc/resolv.conf` on every node.
-    dns_files: [PathBuf; 2],
-    _name_servers: Vec<Child>,
+    hosts: BTreeMap<u64, usize>,
+    /// The file that replaces `/etc/hosts` on every node.
+    hosts_file: PathBuf,
+    _name_server: Child,
+    _network: Network,
 }
 
 impl NamedCluster {
     /// Sets up three stopped nodes. The name of node `unresolved` does not resolve yet; with 0,
     /// all names resolve. Returns `None` if the test must be skipped.
     fn configured(unresolved: u64) -> Option<Self> {
-        let network = match Network::create(3) {
-            Ok(network) => network,
-            Err(error)
-                if std::env::var("RATEQUEUE_TEST_NO_NETNS").is_ok_and(|value| value == "1") =>
-            {
-                println!("names: skipped: {error}");
-                return None;
-            }
-            Err(error) => panic!(
-                "network namespaces cannot be made: {error}. Run this as root with iproute2 (scripts/setup.sh test), or leave \
-                 it out with RATEQUEUE_TEST_NO_NETNS=1"
-            ),
-        };
-
-        let nodes = (1..=3).map(|id| {
-            (u64::from(id), REGION.to_owned(), network.addresses(id), Some(network.namespace(id)))
+        // Hosts 4 to 6 are for the nodes that move. Host 0 stays unused, because deleting the first
+        // address of an interface would delete all of them.
+        let (network, mut sites) = Network::real(1, 7, 0)?;
+        let site = sites.remove(0);
+        let nodes = (1..=3).zip(&site.hosts[1..]).map(|(id, addresses)| {
+            (id, REGION.to_owned(), *addresses, Some(site.namespace.clone()))
         });
-        let mut cluster = Cluster::of("test", network.addresses(1).http.ip(), nodes.collect());
+        let mut cluster = Cluster::of("test", site.hosts[0].http.ip(), nodes.collect());
         // Rewrite the cluster file with host names. `[7..]` strips `http://`.
         let node = |id| {
             format!(
@@ -80,40 +78,32 @@ impl NamedCluster {
         )
         .unwrap();
 
+        let hosts_file = cluster.test_dir().file("hosts", "");
         let resolver = "nameserver 127.0.0.1\noptions timeout:2 attempts:2\n";
-        let dns_files = [
-            cluster.test_dir().file("hosts", ""),
-            cluster.test_dir().file("resolv.conf", resolver),
-        ];
-        cluster.members.values_mut().for_each(|member| member.dns_files = Some(dns_files.clone()));
-        let name_server = |id| {
-            let mut command = Command::new("ip");
-            command.args([
-                "netns",
-                "exec",
-                &network.namespace(id),
-                "python3",
-                "-c",
-                SILENT_DNS_SERVER,
-            ]);
-            command.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
-        };
-        let name_servers = [1, 2, 3].map(name_server).into();
+        let resolver_file = cluster.test_dir().file("resolv.conf", resolver);
+        let [hosts, resolver] = [&hosts_file, &resolver_file].map(|file| file.to_str().unwrap());
+        for member in cluster.members.values_mut() {
+            member.wrapper =
+                ["sh", "-c", MOUNT_DNS_FILES, hosts, resolver].map(str::to_owned).into();
+        }
+        let mut name_server = Command::new("ip");
+        name_server.args(["netns", "exec", &site.namespace, "python3", "-c", SILENT_DNS_SERVER]);
         let mut named = Self {
             cluster,
-            network,
+            site,
             hosts: BTreeMap::new(),
-            dns_files,
-            _name_servers: name_servers,
+            hosts_file,
+            _name_server: name_server.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap(),
+            _network: network,
         };
-        for id in (1..=3).filter(|id| u64::from(*id) != unresolved) {
-            named.set_host(u64::from(id), id);
+        for (id, host) in (1..=3).zip(1..).filter(|(id, _)| *id != unresolved) {
+            named.set_host(id, host);
         }
         Some(named)
     }
 
     /// Makes a node's name resolve to the addresses of `host`.
-    fn set_host(&mut self, id: u64, host: u8) {
+    fn set_host(&mut self, id: u64, host: usize) {
         self.hosts.insert(id, host);
         self.write_hosts_file();
     }
@@ -126,8 +116,8 @@ impl NamedCluster {
     }
 
     fn write_hosts_file(&self) {
-        let line = |(id, host): (&u64, &u8)| {
-            let addresses = self.network.addresses(*host);
+        let line = |(id, host): (&u64, &usize)| {
+            let addresses = self.site.hosts[*host];
             format!(
                 "{} node-{id}.ratequeue\n{} node-{id}-peer.ratequeue\n",
                 addresses.http.ip(),
@@ -135,28 +125,25 @@ impl NamedCluster {
             )
         };
         let text: String = self.hosts.iter().map(line).collect();
-        fs::write(&self.dns_files[0], format!("127.0.0.1 localhost\n{text}")).unwrap();
+        fs::write(&self.hosts_file, format!("127.0.0.1 localhost\n{text}")).unwrap();
     }
 
     /// Restarts a stopped node at the addresses of host `to`, with the same command line. The other
     /// nodes are not reconfigured.
-    async fn restart_at(&mut self, id: u64, to: u8) {
-        let (from, node) = (self.hosts[&id], self.cluster.node(id));
-        let (host, args) = (node.host.clone(), node.args.clone());
-        let node_number = u8::try_from(id).unwrap();
-        self.network.relocate(node_number, from, to);
+    async fn restart_at(&mut self, id: u64, to: usize) {
+        // The old addresses disappear, so connections to them time out instead of being refused.
+        let old = self.site.hosts[self.hosts[&id]];
+        ip(&self.site.namespace, &format!("addr del {}/27 dev http", old.http.ip()));
+        ip(&self.site.namespace, &format!("addr del {}/16 dev peer", old.peer.ip()));
         self.set_host(id, to);
-        let (file, dir) = (self.cluster.file.clone(), self.cluster.test_dir().path().to_owned());
-        let namespace = Some(self.network.namespace(node_number));
-        let mut moved = Member::new(id, self.network.addresses(to), &file, &dir, namespace);
-        (moved.dns_files, moved.host, moved.args) = (Some(self.dns_files.clone()), host, args);
+        let moved = self.cluster.node_mut(id);
+        moved.client.set_url(format!("http://{}", self.site.hosts[to].http));
         moved.start().await;
         moved.ready().await;
-        self.cluster.members.insert(id, moved);
         self.cluster.wait_caught_up(id).await;
     }
 
-    /// Runs the binary in node 1's namespace.
+    /// Runs the binary where the nodes' names resolve.
     async fn run(&self, args: &[&str]) -> Output {
         let mut command = self.cluster.node(1).base_command();
         tokio::time::timeout(COMMAND_TIMEOUT, command.args(args).output())
@@ -182,13 +169,11 @@ struct Worker {
 }
 
 impl Worker {
-    /// Starts a worker in the namespace of node `id`.
-    fn start(named: &NamedCluster, id: u64) -> Self {
+    fn start(named: &NamedCluster) -> Self {
         let (acquired, stop) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
         let (count, should_stop) = (Arc::clone(&acquired), Arc::clone(&stop));
-        let member = named.cluster.node(id);
         let urls = [1, 2, 3].map(url).join(",");
-        let mut command = member.base_command();
+        let mut command = named.cluster.node(1).base_command();
         command.args(["acquire", "named", "--wait", "20s", "--url", &urls, "--", "true"]);
 
         let task = tokio::spawn(async move {
@@ -233,7 +218,7 @@ async fn nodes_are_found_by_host_name_after_their_addresses_change() {
         named.cluster.node(id).wait_serving().await;
     }
     eventually("node 3 waits for its name to resolve", || async {
-        let log = named.cluster.node(3).log();
+        let log = named.cluster.node(3).stderr();
         log.contains("waiting to listen on node-3.ratequeue:7600").then_some(())
     })
     .await;
@@ -252,15 +237,12 @@ async fn nodes_are_found_by_host_name_after_their_addresses_change() {
     let leader = named.cluster.leader().await;
     assert_eq!(named.leader(1).await, url(leader));
 
-    // Move a follower, then the leader, then the next leader. Each time, the worker runs in the
-    // namespace of a node that does not move. `None` stands for the current leader, and hosts 4
-    // to 6 are unused addresses.
+    // Move a follower, then the leader, then the next leader. `None` stands for the current leader.
     let follower = named.cluster.follower().await;
     for (nth, moving) in (0..).zip([Some(follower), None, None]) {
         let leader = named.cluster.leader().await;
         let id = moving.unwrap_or(leader);
-        let other = (1..=3).find(|other| *other != id).unwrap();
-        let worker = Worker::start(&named, other);
+        let worker = Worker::start(&named);
         worker.wait_for_grants(3).await;
         named.cluster.node_mut(id).kill().await;
         named.restart_at(id, 4 + nth).await;
@@ -286,7 +268,7 @@ async fn nodes_are_found_by_host_name_after_their_addresses_change() {
     named.cluster.node_mut(leader).kill().await;
     let next = named.cluster.leader().await;
     assert_eq!(named.cluster.at(next).lease(&kept).await.is(200).str("state"), "held");
-    let worker = Worker::start(&named, next);
+    let worker = Worker::start(&named);
     worker.wait_for_grants(5).await;
     worker.stop().await;
 }
@@ -297,7 +279,11 @@ async fn nodes_are_found_by_host_name_after_their_addresses_change() {
 async fn pods_form_a_cluster_and_are_replaced_one_by_one() {
     let Some(mut named) = NamedCluster::configured(0) else { return };
     for member in named.cluster.members.values_mut() {
-        member.host = Some(format!("node-{}", member.id));
+        let host = format!("node-{}", member.id);
+        member
+            .wrapper
+            .extend(["unshare", "--uts", "sh", "-c", SET_HOST_NAME, &host].map(str::to_owned));
+        member.omits_id = true;
         member.args.push("--form".to_owned());
         member.spawn();
     }
@@ -308,7 +294,7 @@ async fn pods_form_a_cluster_and_are_replaced_one_by_one() {
     let kept = named.cluster.at(2).granted("named", json!({"ttl_ms": 600_000})).await.id();
 
     for (nth, id) in (0..).zip([3, 2, 1]) {
-        let worker = Worker::start(&named, id % 3 + 1);
+        let worker = Worker::start(&named);
         worker.wait_for_grants(3).await;
         named.cluster.node_mut(id).stop().await;
         named.restart_at(id, 4 + nth).await;

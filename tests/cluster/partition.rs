@@ -1,5 +1,7 @@
 //! Partitions one node repeatedly. The node grants nothing and rejects requests quickly, the
 //! majority keeps serving, and the node's return does not depose the leader.
+//!
+//! This test runs on a real network, to cover the kernel's behavior that the simulator only models.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -9,10 +11,10 @@ use futures::stream::FuturesUnordered;
 use reqwest::Method;
 use serde_json::json;
 
-use crate::cluster::{Cluster, REGION};
+use crate::cluster::Cluster;
 use crate::harness::{Client, concurrency};
 use crate::load::{Limits, Load};
-use crate::netns::{Cut, Network};
+use crate::network::{Network, ip};
 
 const CUTS: usize = 20;
 const WORKERS: usize = 16;
@@ -25,22 +27,6 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 const DETECTION_MAX: Duration = Duration::from_millis(2_000);
 /// The time that the first `no-quorum` response may take.
 const LATENCY_MAX: Duration = Duration::from_millis(1_500);
-
-/// Creates network namespaces for three nodes. If that fails and the test may be skipped, prints
-/// the reason and returns `None`.
-pub fn network() -> Option<Network> {
-    match Network::create(3) {
-        Ok(network) => Some(network),
-        Err(error) if std::env::var("RATEQUEUE_TEST_NO_NETNS").is_ok_and(|value| value == "1") => {
-            println!("partition: skipped: {error}");
-            None
-        }
-        Err(error) => panic!(
-            "network namespaces cannot be made: {error}. Run this as root with iproute2 (scripts/setup.sh test), or leave it \
-             out with RATEQUEUE_TEST_NO_NETNS=1"
-        ),
-    }
-}
 
 /// Sends an acquire to a partitioned node, and returns the latency and error code of its 503.
 async fn probe(node: &Client) -> (Duration, String) {
@@ -71,11 +57,7 @@ async fn wait_for_no_quorum(node: &Client) -> (Duration, Duration) {
 
 #[tokio::test]
 async fn nightly_a_node_returning_from_a_partition_does_not_depose_the_leader() {
-    let Some(network) = network() else { return };
-    let nodes = (1..=3).map(|id| {
-        (u64::from(id), REGION.to_owned(), network.addresses(id), Some(network.namespace(id)))
-    });
-    let mut cluster = Cluster::of("test", network.addresses(1).http.ip(), nodes.collect());
+    let Some((network, mut cluster)) = Network::with_three_nodes() else { return };
     cluster.start().await;
     cluster.init().await;
     cluster.at(1).create("work", LIMITS.json()).await;
@@ -84,16 +66,22 @@ async fn nightly_a_node_returning_from_a_partition_does_not_depose_the_leader() 
     load.wait_for_grants(50).await;
 
     let victim = cluster.leader().await;
+    let namespace = cluster.node(victim).namespace.as_deref().unwrap();
     let mut leaders = BTreeSet::from([leader_and_term(&cluster).await]);
     let (mut detection_times, mut latencies) = (Vec::new(), Vec::new());
     for nth in 0..CUTS {
-        network.cut(victim, if nth % 2 == 0 { Cut::Silence } else { Cut::Link });
+        network.cut(victim);
+        // In every second partition, the node's kernel also notices that its link is down.
+        if nth % 2 == 1 {
+            ip(namespace, "link set peer down");
+        }
         let (detection_time, latency) = wait_for_no_quorum(cluster.at(victim)).await;
         detection_times.push(detection_time);
         latencies.push(latency);
         cluster.at(victim).get("/readyz").await.problem(503, "no-quorum");
         load.wait_for_grants(10).await;
-        network.heal(victim);
+        ip(namespace, "link set peer up");
+        network.heal();
         cluster.node(victim).ready().await;
         cluster.wait_caught_up(victim).await;
         leaders.insert(leader_and_term(&cluster).await);

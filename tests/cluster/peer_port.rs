@@ -105,7 +105,7 @@ async fn a_node_of_another_cluster_cannot_connect() {
     }
     let leader = theirs.leader().await;
     eventually("the other cluster's leader is rejected", || async {
-        let log = theirs.node(leader).log() + &ours.node(our_node).log();
+        let log = theirs.node(leader).stderr() + &ours.node(our_node).stderr();
         log.contains("another cluster").then_some(())
     })
     .await;

@@ -18,10 +18,10 @@ const GAP_MAX: Duration = Duration::from_secs(1);
 /// Stops and restarts a node. Returns the times at which the stop began and the node had caught up.
 async fn restart(cluster: &mut Cluster, id: u64) -> (Instant, Instant) {
     let leader = cluster.leader().await;
-    let before = cluster.node(id).log().len();
+    let before = cluster.node(id).stderr().len();
     let at = Instant::now();
     cluster.node_mut(id).stop().await;
-    let log = cluster.node(id).log();
+    let log = cluster.node(id).stderr();
     let shutdown_log = &log[before..];
 
     if leader == id {

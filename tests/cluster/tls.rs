@@ -72,9 +72,9 @@ async fn three_nodes_share_one_certificate_in_the_layout_of_a_kubernetes_secret(
     unlisted.spawn();
     assert_eq!(unlisted.wait_for_exit().await.code(), Some(2));
     assert!(
-        unlisted.log().contains("node/3, not of ratequeue://test/node/4"),
+        unlisted.stderr().contains("node/3, not of ratequeue://test/node/4"),
         "{}",
-        unlisted.log()
+        unlisted.stderr()
     );
 }
 
@@ -114,9 +114,10 @@ async fn automatic_bootstrap_suggests_ratequeue_ca_if_it_cannot_verify_the_http_
     }
     member.args.push("--form".to_owned());
     member.spawn();
-    let has_advice = || async { cluster.node(1).log().contains("with RATEQUEUE_CA").then_some(()) };
+    let has_advice =
+        || async { cluster.node(1).stderr().contains("with RATEQUEUE_CA").then_some(()) };
     eventually("the log suggests RATEQUEUE_CA", has_advice).await;
-    assert!(!cluster.node(1).log().contains("--ca"));
+    assert!(!cluster.node(1).stderr().contains("--ca"));
 }
 
 async fn acquire_once(client: &Client) {
@@ -163,7 +164,7 @@ async fn assert_invalid_peers_are_rejected(cluster: &Cluster, certs: &Path) {
         let node = cluster.node(1);
         let reason = connection_error(node, Some((&identity.unwrap(), &ca_bundle))).await;
         assert!(reason.contains(expected), "{expected}: {reason}");
-        let is_logged = || async { node.log().contains(logged).then_some(()) };
+        let is_logged = || async { node.stderr().contains(logged).then_some(()) };
         eventually(&format!("the log contains {logged:?}"), is_logged).await;
     }
 

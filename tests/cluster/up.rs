@@ -11,13 +11,13 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::cluster::{Cluster, assert_failure};
-use crate::harness::{Client, TestDir, concurrency, eventually, run};
+use crate::harness::{Client, TestDir, concurrency, eventually, ratequeue_command, run};
 
 #[tokio::test]
 async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
     let cluster = Cluster::configured(3);
     let data = cluster.test_dir().path().join("up");
-    let mut up = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
+    let mut up = ratequeue_command();
     up.args(["cluster", "up", "--cluster"]).arg(&cluster.file).arg("--data").arg(&data);
     let (up, output) = start(&mut up, "Ctrl-C stops them").await;
 
@@ -37,7 +37,7 @@ async fn up_runs_a_whole_cluster_and_takes_it_down_again() {
 async fn up_restarts_a_cluster_that_has_a_key() {
     let cluster = Cluster::configured(1);
     let data = cluster.test_dir().path().join("up");
-    let mut up = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
+    let mut up = ratequeue_command();
     up.args(["cluster", "up", "--cluster"]).arg(&cluster.file).arg("--data").arg(&data);
     let (first, _) = start(&mut up, "Ctrl-C stops them").await;
     let reader = cluster.at(1).scoped("read", &["*"]).await;
@@ -51,7 +51,7 @@ async fn up_restarts_a_cluster_that_has_a_key() {
 
 /// Starts a command, and returns it with its output up to the line that has `ready`.
 async fn start(command: &mut Command, ready: &str) -> (Child, String) {
-    command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut output = String::new();
@@ -83,7 +83,7 @@ async fn stop(command: Child, signal: Signal, nodes: &[Pid]) {
 #[tokio::test]
 async fn the_demo_spends_in_every_placement_and_leaves_nothing_even_with_a_frozen_region() {
     let temp_dir = TestDir::new();
-    let mut demo = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
+    let mut demo = ratequeue_command();
     demo.args(["cluster", "demo", "--http", "127.0.0.1:0"]).env("TMPDIR", temp_dir.path());
     // The settings of the user's own cluster must not reach the demo's nodes.
     demo.env("RATEQUEUE_CERTS", temp_dir.path().join("missing"));
@@ -134,9 +134,9 @@ async fn the_demo_names_the_port_that_is_taken() {
 async fn killing_up_stops_its_nodes() {
     let cluster = Cluster::configured(3);
     let data = cluster.test_dir().path().join("up");
-    let mut up = Command::new(env!("CARGO_BIN_EXE_ratequeue"));
+    let mut up = ratequeue_command();
     up.args(["cluster", "up", "--cluster"]).arg(&cluster.file).arg("--data").arg(&data);
-    let mut up = up.stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    let mut up = up.stdout(Stdio::null()).spawn().unwrap();
     for member in cluster.members.values() {
         member.ready().await;
     }

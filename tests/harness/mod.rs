@@ -6,11 +6,13 @@
 #![allow(dead_code, unused_imports)]
 
 pub mod billing;
+mod command;
+mod directory;
 mod fast;
 mod http;
-mod in_process;
 mod node;
 mod openapi;
+mod process;
 mod proxy;
 mod secrets;
 mod signals;
@@ -18,13 +20,15 @@ mod slowdown;
 mod terminal;
 mod wait;
 
+pub use command::{
+    BINARY, program_at_terminal, program_in_session, ratequeue_command, run, run_in,
+    wrapped_command,
+};
+pub use directory::TestDir;
 pub use fast::large_limits;
 pub use http::{ApiResponse, Client, LEVEL, bare_client, concurrency, rate};
-pub use in_process::InProcessNode;
-pub use node::{
-    Node, Start, TestDir, program_at_terminal, program_in_session, ratequeue_command, run, run_in,
-    url_in,
-};
+pub use node::{Node, Node as InProcessNode, Start, url_in};
+pub use process::NodeProcess;
 pub use proxy::{Cut, Proxy};
 pub use secrets::{assert_no_api_key, key_in};
 pub use signals::{signal, suspend};

@@ -1,49 +1,24 @@
-//! A node as a child process, which a test can kill and restart in the same directory.
+//! A single node, which a test can kill and restart in the same directory.
 
-use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs;
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Output, Stdio};
-use std::sync::Arc;
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
-use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
+use super::command::{DEADLINE, ratequeue_command, wrapped_command};
+use super::directory::TestDir;
 use super::http::Client;
-use super::secrets::assert_no_api_key;
+use super::process::{NodeProcess, open_log};
+use super::secrets::key_in;
 
-/// The time that a process may take to start or to exit on a busy machine.
-const DEADLINE: Duration = Duration::from_secs(120);
-
-const BINARY: &str = env!("CARGO_BIN_EXE_ratequeue");
+type Stdout = Lines<BufReader<ChildStdout>>;
 
 /// The interval between readiness checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// A temporary directory that is removed when its last clone is dropped.
-#[derive(Debug, Clone)]
-pub struct TestDir(Arc<TempDir>);
-
-impl TestDir {
-    pub fn new() -> Self {
-        Self(Arc::new(tempfile::tempdir().unwrap()))
-    }
-
-    pub fn path(&self) -> &Path {
-        self.0.path()
-    }
-
-    /// Writes a file and returns its path.
-    pub fn file(&self, name: &str, text: &str) -> PathBuf {
-        let path = self.path().join(name);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(&path, text).unwrap();
-        path
-    }
-}
 
 /// A builder for a node's command line.
 #[derive(Debug, Clone)]
@@ -110,24 +85,21 @@ impl Start {
     }
 
     fn command(&self) -> Command {
-        let stderr = File::options().create(true).append(true).open(self.stderr_path()).unwrap();
         let mut command = match &self.shell {
             None => ratequeue_command(),
             Some(shell) => {
-                let mut command = isolated_command("sh".as_ref());
-                command.args(["-c", &format!("{shell} && exec \"$0\" \"$@\""), BINARY]);
-                command
+                wrapped_command(&["sh", "-c", &format!("{shell} && exec \"$0\" \"$@\"")])
             }
         };
         command.args(&self.args).args(["--http", "127.0.0.1:0", "--data"]).arg(&self.data);
         command.envs(self.env.iter().map(|(name, value)| (name, value)));
-        command.stdout(Stdio::piped()).stderr(stderr);
+        command.stdout(Stdio::piped());
         command
     }
 
     /// Spawns the process without waiting for it to be ready.
     pub fn process(&self) -> Child {
-        self.command().spawn().unwrap()
+        self.command().stderr(open_log(&self.stderr_path())).spawn().unwrap()
     }
 
     /// Returns the node's stderr from all of its runs.
@@ -135,32 +107,32 @@ impl Start {
         fs::read_to_string(self.stderr_path()).unwrap_or_default()
     }
 
-    /// Spawns the process, and returns it with its stdout and the URL that it listens on.
-    async fn spawn(&self) -> (Child, Lines<BufReader<ChildStdout>>, String) {
-        let mut child = self.process();
+    /// Spawns the process, and returns its stdout and the URL that it listens on.
+    async fn spawn(&self, process: &mut NodeProcess) -> (Stdout, String) {
+        let child = process.spawn_command(&mut self.command());
         let mut stdout = BufReader::new(child.stdout.take().unwrap()).lines();
-        let line = tokio::time::timeout(DEADLINE, stdout.next_line()).await;
-        let line = line.ok().and_then(Result::ok).flatten();
-        let Some(url) = line.as_deref().and_then(url_in) else {
-            panic!(
-                "the node did not come up; its first line is {line:?}, and its stderr:\n{}",
-                self.stderr()
-            );
-        };
-        (child, stdout, url)
+        let line = next_line(&mut stdout).await;
+        let url = url_in(&line).unwrap_or_else(|| panic!("the first line has no URL: {line}"));
+        (stdout, url)
     }
 
     /// Starts the node and waits until it is ready.
     pub async fn run(self) -> Node {
-        let (child, stdout, url) = self.spawn().await;
+        let mut process = NodeProcess::new("the node".to_owned(), self.stderr_path());
+        let (stdout, url) = self.spawn(&mut process).await;
         let client = match &self.ca {
             Some(ca) => Client::trusting(url, ca),
             None => Client::new(url),
         };
-        let mut node = Node { start: self, child, stdout, client };
+        let mut node = Node { process, start: self, stdout, client, stops_on_drop: false };
         node.ready().await;
         node
     }
+}
+
+async fn next_line(stdout: &mut Stdout) -> String {
+    let line = tokio::time::timeout(DEADLINE, stdout.next_line()).await;
+    line.expect("the node starts in time").unwrap().expect("the node exited during its start")
 }
 
 /// The URL in the first line that a node prints.
@@ -173,64 +145,50 @@ pub fn url_in(line: &str) -> Option<String> {
     Some(format!("{scheme}://{}", rest.get(..end)?.trim_end_matches('.')))
 }
 
-/// Returns a command for the binary, without this process's `RATEQUEUE_*` variables.
-pub fn ratequeue_command() -> Command {
-    isolated_command(BINARY.as_ref())
-}
-
-/// Like [`ratequeue_command`], with SIGHUP not ignored even if the tests run under `nohup`.
-pub fn program_at_terminal() -> Command {
-    let mut command = isolated_command("env".as_ref());
-    command.arg("--default-signal=HUP").arg(BINARY);
-    command
-}
-
-/// Like [`ratequeue_command`], in a new session whose controlling terminal is its standard input.
-pub fn program_in_session() -> Command {
-    let mut command = isolated_command("setsid".as_ref());
-    command.args(["--ctty", "env", "--default-signal=HUP", BINARY]);
-    command
-}
-
-/// Returns a command without this process's `RATEQUEUE_*` variables, and with no drain time.
-fn isolated_command(program: &OsStr) -> Command {
-    let mut command = Command::new(program);
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("RATEQUEUE_") {
-            command.env_remove(name);
-        }
-    }
-    command.env("RATEQUEUE_DRAIN", "0").kill_on_drop(true).stdin(Stdio::null());
-    command
-}
-
-/// Runs the binary with these arguments until it exits.
-pub async fn run(args: &[&str], env: &[(&str, &str)]) -> Output {
-    run_in(Path::new("."), args, env).await
-}
-
-/// Like [`run`], in this working directory.
-pub async fn run_in(directory: &Path, args: &[&str], env: &[(&str, &str)]) -> Output {
-    let mut command = ratequeue_command();
-    command.args(args).envs(env.iter().copied()).current_dir(directory);
-    let output = tokio::time::timeout(DEADLINE, command.output()).await;
-    output.unwrap_or_else(|_| panic!("ratequeue {args:?} did not exit")).unwrap()
-}
-
-/// A running node. Dropping it kills the process, and prints its stderr if the test is failing.
+/// A started node. It dereferences to its [`NodeProcess`], which has the signals and the log.
 #[derive(Debug)]
 pub struct Node {
+    // Declared before `start`, because its destructor reads the log in that directory.
+    process: NodeProcess,
     start: Start,
-    child: Child,
     /// Kept open, so that the node can keep writing to stdout.
-    stdout: Lines<BufReader<ChildStdout>>,
+    stdout: Stdout,
     pub client: Client,
+    /// Dropping the node stops it and asserts a clean exit, instead of killing it.
+    stops_on_drop: bool,
 }
 
 impl Node {
-    /// Starts a node and waits until it is ready.
+    /// Starts `ratequeue dev` and waits until it is ready. Dropping the node asserts that it stops
+    /// cleanly. For a node with faults or a special environment, use [`Start`].
     pub async fn start() -> Self {
-        Start::dev().run().await
+        Self::with_flags(&[]).await
+    }
+
+    /// Like [`Node::start`], but the node requires API keys. Its client has the admin key.
+    pub async fn with_keys() -> Self {
+        Self::with_flags(&["--auth=on"]).await
+    }
+
+    /// Like [`Node::start`], with more flags. With `--auth=on`, its client has the admin key.
+    pub async fn with_flags(flags: &[&str]) -> Self {
+        let mut node = Start::with(&[&["dev"], flags].concat()).run().await;
+        node.stops_on_drop = true;
+        if flags.contains(&"--auth=on") {
+            node.use_admin_key().await;
+        }
+        node
+    }
+
+    /// Makes the client send the admin key that the node prints at its first start.
+    async fn use_admin_key(&mut self) {
+        self.client = loop {
+            if let Some(key) = key_in(&next_line(&mut self.stdout).await) {
+                break self.client.with_key(key);
+            }
+        };
+        // The feature level is visible only with a key.
+        self.ready().await;
     }
 
     pub fn url(&self) -> String {
@@ -245,58 +203,10 @@ impl Node {
         &self.start.dir
     }
 
-    pub fn pid(&self) -> u32 {
-        self.child.id().expect("the node is running")
-    }
-
-    /// Returns the node's anonymous resident memory in MiB.
-    pub fn memory_mib(&self) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
-        line.split_whitespace().next().unwrap().parse::<u64>().unwrap() / 1_024
-    }
-
-    /// Returns the number of the node's open file descriptors.
-    pub fn open_files(&self) -> usize {
-        fs::read_dir(format!("/proc/{}/fd", self.pid())).unwrap().count()
-    }
-
-    /// Returns the node's stderr from all of its runs.
-    pub fn stderr(&self) -> String {
-        self.start.stderr()
-    }
-
-    pub fn signal(&self, signal: Signal) {
-        super::signal(&self.child, signal);
-    }
-
-    pub fn suspend(&self) {
-        super::suspend(&self.child);
-    }
-
-    /// Sends SIGKILL and waits for the process to exit.
-    pub async fn kill(&mut self) {
-        self.signal(Signal::KILL);
-        self.child.wait().await.unwrap();
-    }
-
-    /// Waits for the process to exit.
-    pub async fn wait_for_exit(&mut self) -> ExitStatus {
-        let status = tokio::time::timeout(DEADLINE, self.child.wait()).await;
-        status.expect("the node exits in time").unwrap()
-    }
-
-    /// Sends SIGTERM and asserts a clean exit.
-    pub async fn stop(&mut self) {
-        self.signal(Signal::TERM);
-        assert_eq!(self.wait_for_exit().await.code(), Some(0), "the node exits cleanly on SIGTERM");
-    }
-
     /// Restarts the node in the same directory. Its clients follow it to the new port.
     pub async fn start_again(&mut self) {
-        assert!(self.child.id().is_none(), "the node is still running");
-        let (child, stdout, url) = self.start.spawn().await;
-        (self.child, self.stdout) = (child, stdout);
+        let (stdout, url) = self.start.spawn(&mut self.process).await;
+        self.stdout = stdout;
         self.client.set_url(url);
         self.ready().await;
     }
@@ -311,7 +221,7 @@ impl Node {
             {
                 return;
             }
-            if let Some(status) = self.child.try_wait().unwrap() {
+            if let Some(status) = self.process.try_wait() {
                 panic!("the node exited before it was ready: {status}");
             }
             assert!(start.elapsed() < DEADLINE, "the node is not ready");
@@ -320,14 +230,24 @@ impl Node {
     }
 }
 
+impl Deref for Node {
+    type Target = NodeProcess;
+
+    fn deref(&self) -> &NodeProcess {
+        &self.process
+    }
+}
+
+impl DerefMut for Node {
+    fn deref_mut(&mut self) -> &mut NodeProcess {
+        &mut self.process
+    }
+}
+
 impl Drop for Node {
     fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.start_kill();
-        if !std::thread::panicking() {
-            assert_no_api_key("the log of a node", &self.stderr());
-        } else {
-            eprintln!("--- stderr of the node ---\n{}--- end ---", self.stderr());
+        if self.stops_on_drop && !std::thread::panicking() {
+            self.process.stop_blocking();
         }
     }
 }

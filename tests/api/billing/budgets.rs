@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 
 use crate::api::requests::{acquire_with_key, start_long_poll, wait_for_state};
 use crate::harness::billing::cap;
-use crate::harness::{InProcessNode, concurrency, rate};
+use crate::harness::{Node, concurrency, rate};
 
 /// Starts a node with a resource `r`. Each lane of `r` is a tenant, with a budget of 10 load units.
 /// A request without a lane belongs to the tenant `default`.
-async fn node_with_tenants(limits: Value) -> InProcessNode {
-    let node = InProcessNode::start().await;
+async fn node_with_tenants(limits: Value) -> Node {
+    let node = Node::start().await;
     node.client.define("tenants", json!({"match": "tenant:*", "limits": cap(10, "load")})).await;
     node.client.define("r", json!({"limits": limits, "budgets": ["tenant:{lane=default}"]})).await;
     node
@@ -41,7 +41,7 @@ async fn a_grant_charges_its_budget_once_and_a_rejection_charges_nothing() {
 
 #[tokio::test]
 async fn budget_errors_are_the_same_for_single_batch_and_pool_acquires() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     for name in ["r", "other"] {
         client

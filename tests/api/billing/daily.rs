@@ -5,7 +5,7 @@ use ratequeue_api::path::segment;
 use serde_json::{Value, json};
 
 use crate::harness::billing::{prices, stable_day};
-use crate::harness::{Client, InProcessNode, eventually, rate};
+use crate::harness::{Client, Node, eventually, rate};
 
 /// Acquires and releases one lease in a lane.
 async fn use_once(client: &Client, resource: &str, lane: &str) {
@@ -27,7 +27,7 @@ async fn row_names(client: &Client, query: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn a_row_sums_released_and_expired_leases_and_outlives_its_resource() {
-    let (day, node) = (stable_day().await, InProcessNode::start().await);
+    let (day, node) = (stable_day().await, Node::start().await);
     let client = &node.client;
     client.define("r", with_daily_usage("local")).await;
     client.patch("/v1/resources/r", json!({"prices": prices()})).await.is(200);
@@ -53,7 +53,7 @@ async fn a_row_sums_released_and_expired_leases_and_outlives_its_resource() {
 
 #[tokio::test]
 async fn rows_are_filtered_and_paged_across_groups() {
-    let (day, node) = (stable_day().await, InProcessNode::start().await);
+    let (day, node) = (stable_day().await, Node::start().await);
     let (client, long, mut all) = (&node.client, "z".repeat(256), Vec::new());
     for (name, placement) in [("a/1", "local"), ("a/2", "global"), (&long, "local")] {
         client.define(name, with_daily_usage(placement)).await;
@@ -76,7 +76,7 @@ async fn rows_are_filtered_and_paged_across_groups() {
 
 #[tokio::test]
 async fn monthly_and_daily_rows_together_count_each_lease_once() {
-    let (day, node) = (stable_day().await, InProcessNode::start().await);
+    let (day, node) = (stable_day().await, Node::start().await);
     let (client, priced) = (&node.client, json!({"load": 1_000_000}));
     // Each resource gets one lease, then the change, then two more leases. A resource has monthly
     // rows only while it has prices, and daily rows only while `usage_days` is above 0.
@@ -116,7 +116,7 @@ async fn monthly_and_daily_rows_together_count_each_lease_once() {
 
 #[tokio::test]
 async fn a_key_reads_only_the_rows_of_its_resources() {
-    let (_, node) = (stable_day().await, InProcessNode::with_keys().await);
+    let (_, node) = (stable_day().await, Node::with_keys().await);
     let lanes: Vec<_> = (0..70).map(|n| n.to_string()).collect();
     // Each resource gets `count` rows, one per lane: 144 in all.
     for (name, count) in [("a", 70), ("b", 2), ("c", 70), ("d1", 1), ("e", 1)] {
@@ -131,7 +131,7 @@ async fn a_key_reads_only_the_rows_of_its_resources() {
 
 #[tokio::test]
 async fn the_error_names_an_invalid_query_parameter() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     for query in [
         "from=2026-02-29",
         "from=2026-1-1",

@@ -5,11 +5,11 @@ use serde_json::{Value, json};
 
 use crate::api::requests::{acquire_with_key, start_long_poll};
 use crate::harness::billing::{cap, prices};
-use crate::harness::{ApiResponse, InProcessNode, concurrency, eventually};
+use crate::harness::{ApiResponse, Node, concurrency, eventually};
 
 /// Starts a node on which `r` has this many slots, and the budget `money` this cap.
-async fn node_with(slots: u64, quota: u64) -> InProcessNode {
-    let node = InProcessNode::start().await;
+async fn node_with(slots: u64, quota: u64) -> Node {
+    let node = Node::start().await;
     node.client.create("money", cap(quota, "spend")).await;
     let body = json!({"limits": concurrency(slots), "budgets": ["money"], "prices": prices()});
     node.client.define("r", body).await;

@@ -4,15 +4,15 @@ use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use crate::harness::billing::{cap, stable_day};
-use crate::harness::{Client, InProcessNode, concurrency, eventually};
+use crate::harness::{Client, Node, concurrency, eventually};
 
 const ACQUIRE: &str = "/v1/resources/r/acquire";
 
 /// A node with one slot on `r`, where a request costs 1,000, a unit of `input` 1, and a unit of
 /// `cache_write` 2. The budget `money` counts the spend.
-async fn priced_node() -> InProcessNode {
+async fn priced_node() -> Node {
     stable_day().await;
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     node.client.create("money", cap(1_000_000, "spend")).await;
     let prices = json!({"one": 1_000_000_000, "input": 1_000_000, "cache_write": 2_000_000});
     let body =

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::harness::billing::{cap, stable_day};
-use crate::harness::{Client, InProcessNode, concurrency, eventually};
+use crate::harness::{Client, Node, concurrency, eventually};
 
 /// A request costs 1,000, a unit of `input` 1, and one of `output` 10.
 fn prices() -> Value {
@@ -11,9 +11,9 @@ fn prices() -> Value {
 }
 
 /// Starts a node on which each lane of `r` has its own budget.
-async fn node_with(prices: Value) -> InProcessNode {
+async fn node_with(prices: Value) -> Node {
     stable_day().await;
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     node.client.define("tenants", json!({"match": "t:*", "limits": cap(1_000_000, "spend")})).await;
     let body = json!({"limits": concurrency(9), "budgets": ["t:{lane}"], "prices": prices});
     node.client.define("r", body).await;

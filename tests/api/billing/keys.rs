@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::InProcessNode;
+use crate::harness::Node;
 use crate::harness::billing::cap;
 
 const RESOURCE: &str = "/v1/resources/team:r";
@@ -20,7 +20,7 @@ fn template(pattern: &str, budgets: &[&str]) -> Value {
 
 #[tokio::test]
 async fn a_key_needs_a_scope_only_for_the_budgets_that_it_changes() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     // To add or remove a budget, a key needs a scope for every name that the entry can produce.
     // `TENANT` can produce any `tenant:*`, so the scope of `team` is too narrow for it.
     let team = node.client.scoped("resources", &["team:*", "tenant:a*"]).await;
@@ -60,7 +60,7 @@ async fn a_key_needs_a_scope_only_for_the_budgets_that_it_changes() {
 
 #[tokio::test]
 async fn an_override_or_a_narrower_template_cannot_bypass_a_budget() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let (admin, team) = (&node.client, node.client.scoped("resources", &["team:*"]).await);
     admin.define("tenants", template("tenant:*", &[])).await;
     admin.define("team", template("team:*", &[TENANT])).await;
@@ -85,7 +85,7 @@ async fn an_override_or_a_narrower_template_cannot_bypass_a_budget() {
 
 #[tokio::test]
 async fn a_put_cannot_drop_a_budget_that_is_added_at_the_same_time() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let (admin, team) = (&node.client, node.client.scoped("resources", &["team:*"]).await);
     for _ in 0..20 {
         assert!(admin.put(RESOURCE, resource(&[])).await.is_success());
@@ -97,7 +97,7 @@ async fn a_put_cannot_drop_a_budget_that_is_added_at_the_same_time() {
 
 #[tokio::test]
 async fn a_plan_does_not_reach_beyond_the_scope_of_a_key() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let (admin, team) =
         (&node.client, node.client.scoped("resources", &["team:*", "mine:*"]).await);
     admin.define("team", template("team:*", &[TENANT])).await;
@@ -116,7 +116,7 @@ async fn a_plan_does_not_reach_beyond_the_scope_of_a_key() {
 
 #[tokio::test]
 async fn changing_prices_needs_the_scope_of_the_budgets() {
-    let node = InProcessNode::with_keys().await;
+    let node = Node::with_keys().await;
     let (admin, team) = (&node.client, node.client.scoped("resources", &["team:*"]).await);
     let owner = admin.scoped("resources", &["team:*", "tenant:*"]).await;
     let priced = |pattern: &str, price: u64| json!({"match": pattern, "limits": cap(10, "one"), "budgets": [TENANT], "prices": {"one": price}});
@@ -149,7 +149,7 @@ async fn a_template_cannot_reprice_the_budget_of_a_name_that_follows_it() {
         ("/v1/templates/nested", json!({"match": "team:n*", "shadow_budgets": [TENANT]})),
         ("/v1/resources/other", json!({"plan": "team", "budgets": [TENANT]})),
     ] {
-        let node = InProcessNode::with_keys().await;
+        let node = Node::with_keys().await;
         let admin = &node.client;
         let team = admin.scoped("resources", &["team:*", "other"]).await;
         let price = |price: u64| json!({"prices": {"one": price}});

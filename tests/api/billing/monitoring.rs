@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 
 use crate::api::metrics::{sample, samples};
 use crate::harness::billing::{cap, prices};
-use crate::harness::{InProcessNode, concurrency, eventually};
+use crate::harness::{Node, concurrency, eventually};
 
 /// A node with a priced resource `r`, on which each tenant may spend 10,000. Only the lane `acme`
 /// has settings. The shadow budget does not exist, and its name has a quote, which a metric label
 /// must escape.
-async fn priced_node() -> InProcessNode {
-    let node = InProcessNode::start().await;
+async fn priced_node() -> Node {
+    let node = Node::start().await;
     let mut limits = cap(10_000, "spend");
     limits["cap"]["algorithm"] = json!("token_bucket");
     node.client.define("tenants", json!({"match": "tenant:*", "limits": limits})).await;
@@ -36,7 +36,7 @@ fn usage_report() -> Value {
 }
 
 /// Polls `/metrics` until the response contains `line`, and returns the response body.
-async fn metrics_with(node: &InProcessNode, line: &str) -> String {
+async fn metrics_with(node: &Node, line: &str) -> String {
     let read = || async {
         Some(node.client.get("/metrics").await.text).filter(|text| text.contains(line))
     };
@@ -123,7 +123,7 @@ async fn metrics_and_statistics_show_actual_usage_and_budgets() {
 
 #[tokio::test]
 async fn clients_cannot_add_series_without_bound() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;
     for name in (0..20).map(|n| format!("n{n}")) {
         let lease = node.client.granted("r", json!({"lane": name, "load": {&name: 1}})).await;

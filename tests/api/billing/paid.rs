@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 
 use crate::harness::billing::{cap, prices, stable_day};
-use crate::harness::{Client, InProcessNode, concurrency, eventually};
+use crate::harness::{Client, Node, concurrency, eventually};
 
 /// Starts a node on which `r` has the prices of tokens, and charges the budgets `tenant` and `total`.
-async fn node() -> InProcessNode {
+async fn node() -> Node {
     stable_day().await;
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     for name in ["tenant", "total"] {
         node.client.create(name, cap(10_000, "spend")).await;
     }

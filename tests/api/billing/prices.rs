@@ -6,11 +6,11 @@
 use serde_json::{Value, json};
 
 use crate::harness::billing::{cap, prices};
-use crate::harness::{ApiResponse, Client, InProcessNode, rate};
+use crate::harness::{ApiResponse, Client, Node, rate};
 
 /// A node with a priced resource `r` and its budget `money`.
-async fn priced_node(limits: Value) -> InProcessNode {
-    let node = InProcessNode::start().await;
+async fn priced_node(limits: Value) -> Node {
+    let node = Node::start().await;
     node.client.create("money", cap(1_000_000, "spend")).await;
     node.client
         .define("r", json!({"limits": limits, "budgets": ["money"], "prices": prices()}))
@@ -159,7 +159,7 @@ async fn counted_units_correct_the_limits_but_not_the_spend() {
 
 #[tokio::test]
 async fn a_misspelled_dimension_in_counted_gets_a_warning() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     node.client.create("r", cap(90_000, "input")).await;
     let report = json!({"used": {"input": 5}, "counted": {"inptu": 5}});
     let released = node.client.release_with(&acquire_chat(&node.client).await, report).await;
@@ -168,7 +168,7 @@ async fn a_misspelled_dimension_in_counted_gets_a_warning() {
 
 #[tokio::test]
 async fn counted_window_ms_restricts_counted_units_to_limits_up_to_that_window() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let limit_per = |ms: u64| json!({"kind": "rate", "quota": 90_000, "window_ms": ms});
     client.create("r", json!({"tpm": limit_per(60_000), "tpd": limit_per(86_400_000)})).await;

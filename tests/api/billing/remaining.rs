@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 use serde_json::{Map, Value, json};
 
 use crate::harness::billing::{cap, stable_day};
-use crate::harness::{InProcessNode, concurrency, eventually};
+use crate::harness::{Node, concurrency, eventually};
 
 /// Returns the name of each item of a header that has the parameter, with its value.
 fn values(header: Option<&str>, parameter: &str) -> Vec<(String, u64)> {
@@ -21,7 +21,7 @@ fn values(header: Option<&str>, parameter: &str) -> Vec<(String, u64)> {
 #[tokio::test]
 async fn single_and_batched_decisions_match_a_ledger() {
     stable_day().await;
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let monthly = json!({"cap": {"kind": "rate", "quota": 60, "period": "month"}});
     let orgs = json!({"match": "org:*", "limits": monthly, "placement": "global", "regional_copies": true});
@@ -84,7 +84,7 @@ async fn single_and_batched_decisions_match_a_ledger() {
 
 #[tokio::test]
 async fn a_rejection_has_every_reset_and_keeps_the_delay_of_the_first_budget() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let bucket =
         json!({"kind": "rate", "algorithm": "token_bucket", "quota": 10, "window_ms": 100_000_000});
@@ -109,7 +109,7 @@ async fn a_rejection_has_every_reset_and_keeps_the_delay_of_the_first_budget() {
 
 #[tokio::test]
 async fn the_end_of_a_wait_reports_the_quota() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.create("b", cap(9, "one")).await;
     client.define("r", json!({"limits": concurrency(1), "budgets": ["b"]})).await;
@@ -129,7 +129,7 @@ async fn the_end_of_a_wait_reports_the_quota() {
 
 #[tokio::test]
 async fn a_fast_grant_in_a_batch_reports_the_quota() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     node.client.create_fast("r", json!({"limits": cap(100_000, "one")})).await;
     let fast_item = async || {
         let mut batch =
@@ -142,7 +142,7 @@ async fn a_fast_grant_in_a_batch_reports_the_quota() {
 
 #[tokio::test]
 async fn the_largest_budgets_fit_a_gateway_and_keep_the_exhausted_limit() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let budgets = ["a", "b", "c", "d"].map(|letter| letter.repeat(256));
     for name in &budgets {
         let quota = |nth| if name.starts_with('d') && nth == 15 { 1 } else { 9 };

@@ -4,7 +4,7 @@
 use serde_json::{Map, Value, json};
 
 use crate::harness::billing::{cap, prices};
-use crate::harness::{InProcessNode, concurrency};
+use crate::harness::{Node, concurrency};
 
 const RESOURCE: &str = "/v1/resources/r";
 
@@ -16,7 +16,7 @@ fn with_limits(mut settings: Value) -> Value {
 
 #[tokio::test]
 async fn settings_round_trip_and_are_reset_by_null() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let settings = json!({
         "budgets": ["b", "a:{lane}"], "shadow_budgets": ["u:{metadata.user}"], "prices": prices(),
@@ -52,7 +52,7 @@ async fn settings_round_trip_and_are_reset_by_null() {
 
 #[tokio::test]
 async fn a_bad_setting_names_its_field_and_changes_nothing() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     let before = client.define("r", with_limits(json!({}))).await;
     // One more than the maximum number of prices.
@@ -102,7 +102,7 @@ async fn a_bad_setting_names_its_field_and_changes_nothing() {
 
 #[tokio::test]
 async fn a_definition_warns_about_budgets_that_cannot_work() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.define("tenants", json!({"match": "tenant:*", "limits": cap(5, "spend")})).await;
     client.create("team:a", cap(5, "one")).await;
@@ -139,7 +139,7 @@ async fn a_definition_warns_about_budgets_that_cannot_work() {
 
 #[tokio::test]
 async fn a_change_warns_if_a_spending_cap_can_no_longer_be_a_budget() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = &node.client;
     client.define("tenants", json!({"match": "tenant:*", "limits": cap(5, "spend")})).await;
 

@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 
 use crate::harness::billing::cap;
-use crate::harness::{Client, InProcessNode};
+use crate::harness::{Client, Node};
 
 /// Starts a node on which the resources `r` and `other` have these settings, and every `t:*` is a
 /// budget of one request.
-async fn node_with(mut settings: Value) -> InProcessNode {
-    let node = InProcessNode::start().await;
+async fn node_with(mut settings: Value) -> Node {
+    let node = Node::start().await;
     node.client.define("tenants", json!({"match": "t:*", "limits": cap(1, "one")})).await;
     settings["limits"] = cap(100, "one");
     for name in ["r", "other"] {

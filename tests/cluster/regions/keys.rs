@@ -3,7 +3,7 @@
 use ratequeue_test_clock::simulate;
 use serde_json::json;
 
-use super::wan::Wan;
+use super::wan::{self, site};
 use super::{AP, REGIONS};
 use crate::harness::{concurrency, eventually};
 use crate::keys::catch_up;
@@ -13,7 +13,7 @@ use crate::keys::catch_up;
 #[tokio::test]
 async fn a_revoked_key_acquires_only_the_resources_of_a_partitioned_region() {
     simulate!();
-    let Some((wan, mut cluster)) = Wan::with_nodes() else { return };
+    let Some((network, mut cluster)) = wan::configured() else { return };
     let key = cluster.start_with_keys().await;
     let admin = |id| cluster.at(id).with_key(&key);
     for region in REGIONS {
@@ -29,7 +29,7 @@ async fn a_revoked_key_acquires_only_the_resources_of_a_partitioned_region() {
         acquire(id, AP).await.is(200);
     }
 
-    wan.cut(AP);
+    network.cut(site(AP));
     eventually("the key is revoked", || async {
         let revoked = admin(1).delete(&format!("/v1/keys/{}", created.str("id"))).await;
         [204, 404].contains(&revoked.status).then_some(())
@@ -44,7 +44,7 @@ async fn a_revoked_key_acquires_only_the_resources_of_a_partitioned_region() {
         acquire(id, REGIONS[0]).await.is(503);
     }
 
-    wan.heal();
+    network.heal();
     for id in cluster.ids_in(AP) {
         eventually("the reconnected region rejects the revoked key", || async {
             (acquire(id, AP).await.status == 401).then_some(())

@@ -3,7 +3,7 @@
 use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
-use super::wan::Wan;
+use super::wan::{self, site};
 use super::{AP, ENTRY_NODES, EU, US, local_regions};
 use crate::cluster::{Cluster, GLOBAL, assert_success};
 use crate::harness::{eventually, rate};
@@ -72,13 +72,13 @@ async fn a_stopping_regional_leader_avoids_a_drained_node() {
 #[tokio::test]
 async fn global_resources_are_served_everywhere_while_one_link_is_cut() {
     simulate!();
-    let Some((wan, cluster)) = Wan::with_cluster().await else { return };
+    let Some((network, cluster)) = wan::formed().await else { return };
     let body = json!({"placement": GLOBAL, "limits": rate(1_000_000, 60_000)});
     cluster.at(1).put("/v1/resources/world", body).await.is(201);
     // Leadership must move even from a node that an operator has chosen.
     transfer(&cluster, 1).await;
 
-    wan.cut_link([EU, US]);
+    network.cut_link([EU, US].map(site));
     let has_moved =
         async || (cluster.region_of(cluster.leader_of(GLOBAL).await) == AP).then_some(());
     eventually("leadership moves to the third region", has_moved).await;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use ratequeue_test_clock::{bound, simulate};
 use serde_json::json;
 
-use super::wan::{GLOBAL_ELECTION_MAX_MS, Wan};
+use super::wan::GLOBAL_ELECTION_MAX_MS;
 use super::{REGIONS, wan};
 use crate::cluster::GLOBAL;
 use crate::harness::concurrency;
@@ -25,7 +25,7 @@ const LOCAL_GAP_MAX: Duration = Duration::from_millis(1_500);
 #[tokio::test]
 async fn nightly_the_cluster_survives_the_loss_of_a_region() {
     simulate!();
-    let Some((_wan, mut cluster)) = Wan::with_cluster().await else { return };
+    let Some((_network, mut cluster)) = wan::formed().await else { return };
     let leader = cluster.leader_of(GLOBAL).await;
     let lost = cluster.region_of(leader).to_owned();
     let surviving: Vec<&str> = REGIONS.into_iter().filter(|region| *region != lost).collect();

@@ -1,6 +1,6 @@
 //! Clusters that span regions, with regional and global resources.
 //!
-//! `wan` builds the network: three regions, with latency and partitions between them.
+//! `wan` configures three regions, with latency and partitions between them.
 
 mod bills;
 mod cancel;

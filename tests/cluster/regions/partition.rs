@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ratequeue_test_clock::{bound, simulate};
 use serde_json::json;
 
-use super::wan::{GLOBAL_ELECTION_MAX_MS, ROUND_TRIP_MS, Wan};
+use super::wan::{self, GLOBAL_ELECTION_MAX_MS, ROUND_TRIP_MS, site};
 use super::{ENTRY_NODES, REGIONS};
 use crate::cluster::{Cluster, GLOBAL, assert_success};
 use crate::harness::{ApiResponse, concurrency, eventually};
@@ -137,12 +137,12 @@ fn assert_only_expected_failures(history: &History) {
 #[tokio::test]
 async fn nightly_fully_partitioned_regions_serve_their_own_resources() {
     simulate!();
-    let Some((wan, cluster)) = Wan::with_cluster().await else { return };
+    let Some((network, cluster)) = wan::formed().await else { return };
     let locals = local_loads(&cluster).await;
     let global = global_load(&cluster).await;
     global.wait_for_grants(20).await;
 
-    wan.cut_all();
+    network.cut_all();
     let cut = Instant::now();
     tokio::time::sleep(DETECTION_TIME).await;
     for region in REGIONS {
@@ -152,7 +152,7 @@ async fn nightly_fully_partitioned_regions_serve_their_own_resources() {
         load.wait_for_grants_since(cut, LOCAL_GRANTS).await;
     }
     let healed = Instant::now();
-    wan.heal();
+    network.heal();
     global.wait_for_grants(20).await;
     println!(
         "partition: {LOCAL_GRANTS} grants in each region while all links were cut, for {:.0?}",
@@ -185,7 +185,7 @@ async fn nightly_fully_partitioned_regions_serve_their_own_resources() {
 #[tokio::test]
 async fn nightly_global_resources_stay_available_on_the_majority_side() {
     simulate!();
-    let Some((wan, cluster)) = Wan::with_cluster().await else { return };
+    let Some((network, cluster)) = wan::formed().await else { return };
     let locals = local_loads(&cluster).await;
     let global = global_load(&cluster).await;
     global.wait_for_grants(20).await;
@@ -196,7 +196,7 @@ async fn nightly_global_resources_stay_available_on_the_majority_side() {
     let majority_load =
         Load::start(&cluster.urls(cluster.ids_in(rest[0])), "everybodys", GLOBAL_WORKERS);
 
-    wan.cut(&lost);
+    network.cut(site(&lost));
     let cut = Instant::now();
     majority_load.wait_for_grants(10).await;
     let gap = cut.elapsed();
@@ -208,7 +208,7 @@ async fn nightly_global_resources_stay_available_on_the_majority_side() {
     }
     majority_load.wait_for_grants(20).await;
     let healed = Instant::now();
-    wan.heal();
+    network.heal();
     println!(
         "partition: isolated {lost}, the global leader's region; the majority side made ten \
          global grants within {gap:.0?} (round trip {ROUND_TRIP_MS} ms)"
@@ -237,13 +237,13 @@ async fn nightly_global_resources_stay_available_on_the_majority_side() {
 #[tokio::test]
 async fn nightly_an_isolated_global_leader_keeps_serving_its_region() {
     simulate!();
-    let Some((wan, cluster)) = Wan::with_cluster().await else { return };
+    let Some((network, cluster)) = wan::formed().await else { return };
     let region = cluster.region_of(1);
     for group in [GLOBAL, region] {
         assert_success(&cluster.cli(&["transfer-leader", "--group", group, "--to", "1"]).await);
     }
 
-    wan.cut(region);
+    network.cut(site(region));
     // A node that is really partitioned steps aside after about 10 s.
     for second in 1..=25 {
         tokio::time::sleep(Duration::from_secs(1)).await;

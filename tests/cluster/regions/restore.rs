@@ -69,7 +69,7 @@ async fn remove_old_nodes(cluster: &Cluster, next_steps: &str) {
         assert!(next_steps.contains(&removal.join(" ")), "{next_steps}");
         assert_success(&cluster.cli(&removal).await);
     }
-    let logs = [BYSTANDER, 5].map(|id| cluster.node(id).log()).concat();
+    let logs = [BYSTANDER, 5].map(|id| cluster.node(id).stderr()).concat();
     let mut removed = logs.lines().filter(|line| line.contains("removed with its region"));
     assert!(removed.any(|line| line.contains("newer")), "the log lists the region's names");
 }
@@ -95,7 +95,7 @@ async fn assert_old_nodes_exit(cluster: &mut Cluster) {
     }
     for id in [1, 2] {
         assert_eq!(cluster.node_mut(id).wait_for_exit().await.code(), Some(78));
-        assert!(cluster.node(id).log().contains("was restored without it"));
+        assert!(cluster.node(id).stderr().contains("was restored without it"));
     }
 }
 
