@@ -316,12 +316,9 @@ ssize_t put(int file, const struct iovec *parts, int count, int flags) {
   return told(sent);
 }
 
-/* What was read makes room for whoever could not send all. */
+/* Once a send has not fitted, every read wakes the sender. One read may not free enough space to make the socket writable. */
 ssize_t got(int file, long result) {
-  if (takes_part() && of_file(file) && of_file(file)->is_full) {
-    of_file(file)->is_full = 0;
-    touch_other_end(file);
-  }
+  if (takes_part() && of_file(file) && of_file(file)->is_full) touch_other_end(file);
   if (!result && takes_part() && of_file(file) && of_file(file)->resets[!file_of[file].end]) result = -ECONNRESET;
   return told(result);
 }
