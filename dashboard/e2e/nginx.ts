@@ -5,7 +5,7 @@ import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { BINARY, Node, until } from "./node.ts";
+import { BINARY, Node, until, writeClusterFile } from "./node.ts";
 import { freePorts } from "./ports.ts";
 
 const EXAMPLE = resolve(import.meta.dirname, "../../deploy/examples/nginx.conf");
@@ -49,9 +49,8 @@ export async function withNginx(use: (proxied: Proxied) => Promise<void>): Promi
   try {
     const [port = 0, http = 0, peer = 0] = await freePorts(3);
     const origin = `https://${HOST}:${port}`;
-    const file = join(directory, "cluster.toml");
-    const nodes = `[{ id = 1, http = "127.0.0.1:${http}", peer = "127.0.0.1:${peer}" }]`;
-    await writeFile(file, `name = "e2e"\n[regions.eu]\nnodes = ${nodes}\n`);
+    const member = { id: 1, region: "eu", http: `127.0.0.1:${http}`, peer: `127.0.0.1:${peer}` };
+    const file = writeClusterFile(directory, "e2e", [member]);
     for (const command of [["ca"], ["node", "--host", HOST]]) {
       execFileSync(BINARY, ["cert", ...command, "--cluster", file, "--dir", directory], { stdio: "pipe" });
     }

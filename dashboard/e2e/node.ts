@@ -1,80 +1,22 @@
 // Real nodes for the tests: each test has its own, on ports that are free, and ends only what it has started.
 
-import { type ChildProcess, execFileSync, spawn } from "node:child_process";
-import { readFileSync } from "node:fs";
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join, resolve } from "node:path";
+import { join } from "node:path";
+import {
+  type ClusterOptions,
+  launchCluster,
+  launchNode,
+  type Node,
+} from "../../sdk/typescript/test/launcher.ts";
 import type { Network } from "./network.ts";
 import { freePorts } from "./ports.ts";
 import { type Site, serveDist } from "./site.ts";
 
-export const BINARY = resolve(process.env.RATEQUEUE_BINARY ?? "../target/debug/ratequeue");
+export { BINARY, Node, writeClusterFile } from "../../sdk/typescript/test/launcher.ts";
 
 /** The time after which a wait for an event fails. It has room for a machine that is very busy. */
 export const DEADLINE_MS = 40_000;
-
-export class Node {
-  output = "";
-  process: ChildProcess;
-
-  constructor(
-    readonly args: string[],
-    public url = "",
-    readonly binary = BINARY,
-    public env: Record<string, string> = {},
-  ) {
-    this.process = this.#spawn();
-  }
-
-  #spawn(): ChildProcess {
-    const child = spawn(this.binary, this.args, {
-      stdio: ["ignore", "pipe", "pipe"],
-      env: { ...process.env, ...this.env },
-    });
-    const keep = (chunk: Buffer) => {
-      this.output += chunk.toString();
-    };
-    child.stdout.on("data", keep);
-    child.stderr.on("data", keep);
-    return child;
-  }
-
-  start(): void {
-    this.output = "";
-    this.process = this.#spawn();
-  }
-
-  /** Resolves once the output has what is looked for. */
-  async says(what: RegExp): Promise<RegExpExecArray> {
-    for (const end = Date.now() + DEADLINE_MS; Date.now() < end; ) {
-      const found = what.exec(this.output);
-      if (found) return found;
-      if (this.process.exitCode !== null) break;
-      await soon();
-    }
-    throw new Error(`the node did not say ${what}:\n${this.output}`);
-  }
-
-  /** Reads the node's address from its output, and waits until it serves requests. */
-  async ready(): Promise<void> {
-    this.url = (await this.says(/listens on (http:\/\/[\d.]+:\d+)[,.]/))[1] ?? "";
-    await until(async () => (await fetch(`${this.url}/readyz`)).ok);
-  }
-
-  /** Returns false for a preloaded library if the binary is static. */
-  hasLoaded(library: string): boolean {
-    return readFileSync(`/proc/${this.process.pid}/maps`, "utf8").includes(library);
-  }
-
-  async kill(how: NodeJS.Signals = "SIGKILL"): Promise<void> {
-    const { process: child } = this;
-    if (child.exitCode !== null || child.signalCode !== null) return;
-    const ended = new Promise((done) => child.once("exit", done));
-    child.kill(how);
-    await ended;
-  }
-}
 
 /** A short pause between two looks at a condition. */
 export function soon(): Promise<void> {
@@ -125,7 +67,7 @@ async function clusterOf(nodes: Node[], data: string): Promise<Cluster> {
 /** A development node, optionally with further flags and environment variables. */
 export async function devNode(flags: string[] = [], env: Record<string, string> = {}): Promise<Cluster> {
   const data = await mkdtemp(join(tmpdir(), "ratequeue-e2e-"));
-  const node = new Node(["dev", ...flags, "--http", "127.0.0.1:0", "--data", data], "", BINARY, env);
+  const node = await launchNode(data, flags, env);
   await node.ready();
   return clusterOf([node], data);
 }
@@ -138,12 +80,9 @@ export function threeNodes(name = "e2e", regions = ["eu"]): Promise<Cluster> {
   );
 }
 
-interface Options {
+interface Options extends ClusterOptions {
   /** Peers connect through this network. */
   network?: Network;
-  env?: Record<string, string>;
-  /** Uses TLS and API keys. */
-  secure?: boolean;
 }
 
 /** The administrator key and the CA file of a secure cluster. */
@@ -156,48 +95,19 @@ interface Credentials {
 export async function startCluster(
   name: string,
   placements: string[],
-  { network, env, secure }: Options = {},
+  { network, ...options }: Options = {},
 ): Promise<Cluster & Credentials> {
   const data = await mkdtemp(join(tmpdir(), "ratequeue-e2e-"));
   const ports = await freePorts(2 * placements.length);
   const members = await Promise.all(
     placements.map(async (region, i) => {
       const [http, listen] = ports.slice(2 * i) as [number, number];
-      const peer = (await network?.relay(i + 1, listen)) ?? listen;
-      return { id: i + 1, region, http, listen, peer };
+      const peer = `127.0.0.1:${(await network?.relay(i + 1, listen)) ?? listen}`;
+      const relayed = network ? ["--peer", `127.0.0.1:${listen}`, "--advertise-peer", peer] : [];
+      return { id: i + 1, region, http: `127.0.0.1:${http}`, peer, flags: [...relayed, "--drain", "0"] };
     }),
   );
-  const file = join(data, "cluster.toml");
-  const tables = [...new Set(placements)].map((region) => {
-    const lines = members
-      .filter((member) => member.region === region)
-      .map(
-        ({ id, http, peer }) => `  { id = ${id}, http = "127.0.0.1:${http}", peer = "127.0.0.1:${peer}" },`,
-      );
-    return `[regions.${region}]\nnodes = [\n${lines.join("\n")}\n]\n`;
-  });
-  await writeFile(file, `name = "${name}"\n\n${tables.join("\n")}`);
-
-  const ca = join(data, "ca.crt");
-  for (const kind of secure ? ["ca", "node"] : []) {
-    execFileSync(BINARY, ["cert", kind, "--cluster", file, "--dir", data], { stdio: "pipe" });
-  }
-
-  const nodes = members.map(({ id, http, listen, peer }) => {
-    const args = ["node", "--cluster", file, "--id", String(id), "--data", join(data, String(id))];
-    if (network) args.push("--peer", `127.0.0.1:${listen}`, "--advertise-peer", `127.0.0.1:${peer}`);
-    if (secure) args.push("--certs", data, "--auth=on");
-    return new Node(
-      [...args, "--drain", "0"],
-      `${secure ? "https" : "http"}://127.0.0.1:${http}`,
-      BINARY,
-      env,
-    );
-  });
-  await Promise.all(nodes.map((node) => node.says(/listens on/)));
-  const init = new Node(["cluster", "init", "--cluster", file, ...(secure ? ["--ca", ca] : [])]);
-  await new Promise((done) => init.process.once("close", done));
-  if (init.process.exitCode !== 0) throw new Error(init.output);
-  if (!secure) await Promise.all(nodes.map((node) => node.ready()));
-  return { ...(await clusterOf(nodes, data)), ca, key: /rq_\w+/.exec(init.output)?.[0] ?? "" };
+  const { nodes, ca, key } = await launchCluster(data, name, members, options);
+  if (!options.secure) await Promise.all(nodes.map((node) => node.ready()));
+  return { ...(await clusterOf(nodes, data)), ca, key };
 }

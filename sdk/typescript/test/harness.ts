@@ -1,54 +1,36 @@
 /** Real nodes and the mock provider, on loopback. */
 
 import assert from "node:assert/strict";
-import { type ChildProcess, execFileSync, spawn, spawnSync } from "node:child_process";
+import { type ChildProcess, execFileSync } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { createServer, type IncomingMessage, type RequestListener } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { text } from "node:stream/consumers";
 import { after, type TestContext } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { type ClientOptions, RateQueue, type Resource } from "../src/index.js";
+import { BINARY, killAll, launchCluster, launchNode, Node, until } from "./launcher.js";
+
+export { BINARY, kill, until } from "./launcher.js";
 
 export const PACKAGE = fileURLToPath(new URL("../..", import.meta.url));
-export const BINARY = process.env.RATEQUEUE_BIN ?? resolve(PACKAGE, "../../target/debug/ratequeue");
 /** A privileged port on which nothing listens. */
 export const NOWHERE = "http://127.0.0.1:1";
 export const ONE_SLOT: Resource = { limits: { slots: { kind: "concurrency", quota: 1 } } };
 
 for (const name of ["URL", "API_KEY", "CA", "BACKGROUND_RELEASE"]) delete process.env[`RATEQUEUE_${name}`];
 
-const children: ChildProcess[] = [];
 export const scratch = mkdtempSync(join(tmpdir(), "ratequeue-ts-"));
 after(async () => {
-  await Promise.all(children.map(kill));
+  await killAll();
   rmSync(scratch, { recursive: true, force: true });
 });
-process.on("exit", () => {
-  for (const child of children) child.kill("SIGKILL");
-});
-
-export async function kill(child: ChildProcess): Promise<void> {
-  if (child.kill("SIGKILL")) await once(child, "exit");
-}
 
 export function conformance<T>(file: string): T {
   return JSON.parse(readFileSync(resolve(PACKAGE, "../conformance", file), "utf8"));
-}
-
-/** Polls until the probe returns a truthy value. */
-export async function until<T>(probe: () => T | Promise<T>): Promise<NonNullable<T>> {
-  const deadline = Date.now() + 30_000;
-  for (;;) {
-    const value = await probe();
-    if (value) return value;
-    assert.ok(Date.now() < deadline, `timed out waiting for ${probe}`);
-    await sleep(20);
-  }
 }
 
 /** Returns a function that advances the client's clock, as a suspend does. */
@@ -59,55 +41,41 @@ export function skipper(t: TestContext): (ms: number) => void {
   return (ms) => (skippedMs += ms);
 }
 
-export function start(command: string, args: string[]): { child: ChildProcess; output: () => string } {
-  const child = spawn(command, args, { stdio: ["ignore", "pipe", "pipe"] });
-  children.push(child);
-  let text = "";
-  for (const stream of [child.stdout, child.stderr]) stream.on("data", (data) => (text += data));
+interface Started {
+  child: ChildProcess;
+  url: string;
+  /** Returns the output so far, and fails if the process has exited. */
+  output: () => string;
+}
+
+function started(node: Node): Started {
   const output = () => {
-    assert.equal(child.exitCode, null, text);
-    return text;
+    assert.equal(node.process.exitCode, null, node.output);
+    return node.output;
   };
-  return { child, output };
+  return { child: node.process, url: node.url, output };
+}
+
+export function start(command: string, args: string[]): Omit<Started, "url"> {
+  return started(new Node(args, "", command));
 }
 
 const URL_PATTERN = /https?:\/\/127\.0\.0\.1:\d+(?=\D)/;
 
-export async function startNode(...args: string[]) {
-  const data = mkdtempSync(join(scratch, "node-"));
-  const node = start(BINARY, ["dev", "--http", "127.0.0.1:0", "--data", data, ...args]);
-  const url = await until(() => URL_PATTERN.exec(node.output())?.[0]);
-  return { ...node, url };
+export async function startNode(...args: string[]): Promise<Started> {
+  return started(await launchNode(mkdtempSync(join(scratch, "node-")), args));
 }
 
 /** Nodes by region, on a loopback address of their own, so that fixed ports are free. */
 export async function startCluster(
   regions: Record<string, number[]> = { eu: [1, 2, 3] },
-  args: string[] = [],
-) {
+  flags: string[] = [],
+): Promise<Started[]> {
   const host = `127.77.${(process.pid >> 8) & 255}.${process.pid & 255}`;
-  const file = join(scratch, "cluster.toml");
-  const ids = Object.values(regions).flat();
-  const line = (id: number) => `{ id = ${id}, http = "${host}:1100${id}", peer = "${host}:1200${id}" }`;
-  const tables = Object.entries(regions).map(
-    ([name, own]) => `[regions.${name}]\nnodes = [${own.map(line)}]\n`,
+  const members = Object.entries(regions).flatMap(([region, ids]) =>
+    ids.map((id) => ({ id, region, http: `${host}:1100${id}`, peer: `${host}:1200${id}`, flags })),
   );
-  writeFileSync(file, `name = "test"\n${tables.join("")}`);
-  const nodes = ids.map((id) => ({
-    url: `http://${host}:1100${id}`,
-    ...start(BINARY, [
-      "node",
-      "--cluster",
-      file,
-      "--id",
-      `${id}`,
-      "--data",
-      join(scratch, `data-${id}`),
-      ...args,
-    ]),
-  }));
-  await until(() => spawnSync(BINARY, ["cluster", "init", "--cluster", file]).status === 0);
-  return nodes;
+  return (await launchCluster(scratch, "test", members)).nodes.map(started);
 }
 
 export function cli(...args: string[]): string {
