@@ -142,6 +142,32 @@ async fn bad_pauses_and_reports_are_rejected_with_their_cause() {
 }
 
 #[tokio::test]
+async fn every_route_rejects_an_invalid_limit_or_reset_in_an_observation() {
+    let node = node_with(rate(1000, HOUR_MS)).await;
+    let client = &node.client;
+    let id = client.granted("r", json!({"load": 0})).await.id();
+    for (field, value) in [
+        ("limit", json!(0)),
+        ("limit", json!((1_u64 << 53) + 1)),
+        ("limit", json!(-1)),
+        ("reset_ms", json!(31 * 24 * HOUR_MS + 1)),
+        ("reset_ms", json!("1s")),
+    ] {
+        let mut report = json!({"observed": {"tpm": {"remaining": 5, field: value}}});
+        let released = client.post(&release_path(&id), report.clone()).await.body;
+        let extended = client.extend(&id, report.clone()).await.body;
+        report["id"] = json!(id);
+        let batch = client.post("/v1/release:batch", json!({"items": [report]})).await.body;
+        for problem in [&released, &extended, batch["items"].get(0).unwrap_or(&batch)] {
+            let names_field =
+                problem["detail"].to_string().contains(&format!("observed.tpm.{field}"));
+            assert!(problem["status"] == 400 && names_field, "{field} {value}: {problem}");
+        }
+    }
+    assert_eq!(client.release(&id).await.is(200).str("state"), "released");
+}
+
+#[tokio::test]
 async fn an_extend_with_a_report_keeps_the_ttl_and_lowers_the_remaining_units() {
     let node = node_with(rate(1000, HOUR_MS)).await;
     let client = &node.client;

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::{assert_exit, assert_stderr, node_with_one_slot, text};
-use crate::harness::{Node, run};
+use crate::harness::{Node, rate, run};
 
 /// Starts a node, makes some requests and kills it, so that it writes no final checkpoint. Also
 /// returns the lease ids.
@@ -216,4 +216,22 @@ async fn warns_if_there_is_no_decision_to_check() {
     let output = run(&["verify-log", "--data", node.data().to_str().unwrap()], &[]).await;
     assert_stderr(&output, 0, &["warning: found no decision"]);
     assert!(assert_exit(&output, 0).lines().all(|line| !line.contains("checkpoint")));
+}
+
+#[tokio::test]
+async fn the_pace_of_an_adaptive_resource_is_dumped_and_verified() {
+    let mut node = Node::start().await;
+    let client = &node.client;
+    client
+        .define("r", json!({"limits": rate(1_000, 60_000), "feedback": {"adaptive": true}}))
+        .await;
+    let observed = json!({"observed": {"tpm": {"remaining": 600, "limit": 600}}});
+    client.release_with(&client.granted("r", json!({"load": 0})).await, observed).await.is(200);
+    node.kill().await;
+
+    let data = node.data().to_str().unwrap();
+    let verified = assert_exit(&run(&["verify-log", "--data", data], &[]).await, 0);
+    assert!(verified.contains("adaptive_window"), "{verified}");
+    let dumped = assert_exit(&run(&["log", "dump", "--data", data], &[]).await, 0);
+    assert!(dumped.contains("r  pace of tpm is 600 (provider_limit)"), "{dumped}");
 }

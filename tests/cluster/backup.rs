@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Output;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
+use ratequeue_api::client;
 use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
-use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, GLOBAL, assert_success};
+use crate::cluster::{CLIENT_TIMEOUT, Cluster, GLOBAL, assert_success};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
+use crate::load::Load;
 
 const US: &str = "us";
 const EU: &str = "eu";
@@ -27,7 +26,7 @@ async fn cli(cluster: &Cluster, key: &str, args: &[&str]) -> Output {
 }
 
 /// Runs `ratequeue restore` into the data directory of node `id`.
-pub async fn restore(cluster: &Cluster, id: u64, backup: &str) -> Output {
+async fn restore(cluster: &Cluster, id: u64, backup: &str) -> Output {
     let (id_text, data) = (id.to_string(), cluster.node(id).data.to_str().unwrap().to_owned());
     let args = ["restore", "--from", backup, "--id", &id_text, "--data", &data];
     cli(cluster, "", &args).await
@@ -42,25 +41,6 @@ async fn acquire_leases(admin: &Client) -> Vec<ApiResponse> {
         }
     }
     leases
-}
-
-/// Starts workers that acquire and release until the flag is cleared. Each worker returns its
-/// highest fencing token.
-fn start_workers(admin: &Client) -> (Arc<AtomicBool>, JoinSet<u64>) {
-    let (running, mut workers) = (Arc::new(AtomicBool::new(true)), JoinSet::new());
-    for _ in 0..8 {
-        let (running, admin) = (Arc::clone(&running), admin.clone());
-        workers.spawn(async move {
-            let mut highest_token = 0;
-            while running.load(Ordering::SeqCst) {
-                let lease = admin.granted("busy", json!({"wait_ms": 10_000})).await;
-                highest_token = highest_token.max(lease.u64("fencing_token"));
-                admin.release(&lease.id()).await.is(200);
-            }
-            highest_token
-        });
-    }
-    (running, workers)
 }
 
 /// Returns the configured limits of each resource.
@@ -116,11 +96,25 @@ impl Issued {
 }
 
 /// Kills every node and deletes its data directory.
-pub async fn lose_everything(cluster: &mut Cluster) {
+async fn lose_everything(cluster: &mut Cluster) {
     for member in cluster.members.values_mut() {
         member.kill().await;
         fs::remove_dir_all(&member.data).unwrap();
     }
+}
+
+/// Takes a backup, destroys every node, and bootstraps a new cluster from the backup. `key` is empty
+/// for a cluster without API keys.
+pub async fn restore_from_new_backup(cluster: &mut Cluster, key: &str) {
+    let file = cluster.test_dir().path().join("all.rqb");
+    let file = file.to_str().unwrap();
+    assert_success(&cli(cluster, key, &["backup", "--to", file]).await);
+    lose_everything(cluster).await;
+    for id in cluster.members.keys() {
+        assert_success(&restore(cluster, *id, file).await);
+    }
+    cluster.start().await;
+    cluster.init().await;
 }
 
 /// Bootstraps a new cluster from a backup. First checks that `init` fails unless every node was
@@ -178,19 +172,18 @@ async fn a_destroyed_cluster_is_restored_from_its_backup() {
     admin.create_in("busy", EU, concurrency(4)).await;
     let (in_backup, before) = (acquire_leases(&admin).await, limits(&admin).await);
 
-    let (running, mut workers) = start_workers(&admin);
+    let client = client::Client::new(&admin.url(), key.parse().ok(), CLIENT_TIMEOUT).unwrap();
+    let load = Load::with_client(client, "busy", 8);
+    load.wait_for_grants(8).await;
     let file = cluster.test_dir().path().join("all.rqb");
     let file = file.to_str().unwrap();
     let output = assert_success(&cli(&cluster, &key, &["backup", "--to", file]).await);
     assert!(output.contains("groups eu us global"), "{output}");
-    running.store(false, Ordering::SeqCst);
-    let mut highest_token = 0;
-    while let Some(worker) = workers.join_next().await {
-        highest_token = highest_token.max(worker.unwrap());
-    }
+    let history = load.stop().await;
+    history.assert_no_failures();
     let after_backup = acquire_leases(&admin).await;
     let tokens = after_backup.iter().map(|lease| lease.u64("fencing_token"));
-    let highest_token = tokens.fold(highest_token, u64::max);
+    let highest_token = tokens.chain(history.grants.iter().map(|grant| grant.token)).max().unwrap();
 
     let mut issued = Issued { in_backup, after_backup, highest_token };
     // The second round is like a real restore after a drill: it must not reuse the tokens that the

@@ -1,4 +1,4 @@
-//! Budgets, prices and daily usage through failover, restore, upgrade and relaying.
+//! Budgets, prices and daily usage through failover and relaying.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -8,7 +8,6 @@ use ratequeue_test_clock::simulate;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::backup::{lose_everything, restore};
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success};
 use crate::harness::billing::{cap, prices, stable_day};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
@@ -109,57 +108,6 @@ async fn earmarks_survive_a_failover_and_a_restart_of_all_nodes() {
     cluster.start().await;
     assert_earmarked("restarted").await;
     assert_eq!(node.cap_used("tenant:acme").await, 200);
-    cluster.assert_converged(&[1, 2, 3]).await;
-}
-
-/// Repeats the release of `first` after each event. It must be counted only once.
-#[tokio::test]
-async fn usage_and_budget_charges_survive_a_retried_release_a_failover_and_a_restore() {
-    simulate!();
-    let (day, mut cluster) = (stable_day().await, Cluster::formed(3).await);
-    let (leader, node) = (cluster.leader().await, cluster.at(cluster.follower().await).clone());
-    node.define("tenants", json!({"match": "tenant:*", "limits": cap(20_000, "spend")})).await;
-    let resource = json!({
-        "limits": concurrency(2), "budgets": ["tenant:{lane}"], "prices": {"load": 2_000_000},
-        "usage_days": 35, "queue": {"fail_fast": true},
-    });
-    let defined = node.define("r", resource).await;
-    let body = json!({"lane": "acme", "load": 4_000, "ttl_ms": 600_000});
-    let (first, second) = (node.granted("r", body.clone()).await, node.granted("r", body).await);
-    // Releases a lease, and checks the totals for `ended` released leases. Each of the two leases
-    // is charged 8,000 for its load and costs 800 for its usage, so a release refunds 7,200.
-    let release = async |lease: &ApiResponse, ended: u64| {
-        assert_eq!(node.release_with(lease, json!({"used": 400})).await.is(200).u64("spend"), 800);
-        let row = json!({
-            "day": day, "resource": "r", "lane": "acme", "leases": ended, "used": 400 * ended,
-            "dimensions": {}, "spend": 800 * ended, "estimated": 0, "estimated_spend": 0,
-            "billed": {"load": 400 * ended},
-        });
-        assert_eq!(node.daily_usage("").await, [row]);
-        assert_eq!(node.daily_usage("period=month").await[0]["spend"], 800 * ended);
-        assert_eq!(node.cap_used("tenant:acme").await, 16_000 - 7_200 * ended);
-    };
-    release(&first, 1).await;
-    release(&first, 1).await;
-
-    cluster.node_mut(leader).kill().await;
-    tokio::join!(cluster.leader(), cluster.leader_of(GLOBAL));
-    release(&first, 1).await;
-
-    cluster.node_mut(leader).start().await;
-    let file = cluster.test_dir().path().join("backup").to_str().unwrap().to_owned();
-    assert_success(
-        &run(&["backup", "--cluster", cluster.file.to_str().unwrap(), "--to", &file], &[]).await,
-    );
-    lose_everything(&mut cluster).await;
-    for id in 1..=3 {
-        assert_success(&restore(&cluster, id, &file).await);
-    }
-    cluster.start().await;
-    cluster.init().await;
-    release(&first, 1).await;
-    release(&second, 2).await;
-    assert_eq!(node.get("/v1/resources/r").await.body, defined.body);
     cluster.assert_converged(&[1, 2, 3]).await;
 }
 

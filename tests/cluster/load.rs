@@ -88,6 +88,13 @@ impl Load {
         load
     }
 
+    /// Starts workers that share a client, such as one with an API key or a CA certificate.
+    pub fn with_client(client: Client, resource: &str, workers: usize) -> Self {
+        let mut load = Self::default();
+        load.spawn_workers(client, resource, workers);
+        load
+    }
+
     /// Adds workers, which may use other URLs.
     pub fn add_workers(&mut self, urls: &str, resource: &str, workers: usize) {
         self.add_workers_with_timeout(CLIENT_TIMEOUT, urls, resource, workers);
@@ -102,16 +109,21 @@ impl Load {
         workers: usize,
     ) {
         for nth in 0..workers.div_ceil(WORKERS_PER_CLIENT) {
-            let client = Arc::new(Client::new(urls, None, timeout).unwrap());
-            for _ in nth * WORKERS_PER_CLIENT..workers.min((nth + 1) * WORKERS_PER_CLIENT) {
-                let (recorder, stop) = (Arc::clone(&self.recorder), Arc::clone(&self.stop));
-                self.workers.spawn(run_worker(
-                    Arc::clone(&client),
-                    resource.to_owned(),
-                    recorder,
-                    stop,
-                ));
-            }
+            let count = WORKERS_PER_CLIENT.min(workers - nth * WORKERS_PER_CLIENT);
+            self.spawn_workers(Client::new(urls, None, timeout).unwrap(), resource, count);
+        }
+    }
+
+    fn spawn_workers(&mut self, client: Client, resource: &str, workers: usize) {
+        let client = Arc::new(client);
+        for _ in 0..workers {
+            let (recorder, stop) = (Arc::clone(&self.recorder), Arc::clone(&self.stop));
+            self.workers.spawn(run_worker(
+                Arc::clone(&client),
+                resource.to_owned(),
+                recorder,
+                stop,
+            ));
         }
     }
 

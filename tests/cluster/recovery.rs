@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, GLOBAL, REGION, assert_failure, assert_success, stderr, stdout};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
+use crate::regions::local_regions;
 
 const TTL_MS: u64 = 600_000;
 
@@ -154,11 +155,7 @@ async fn a_cluster_is_restored_from_the_data_directory_of_its_last_node() {
 #[tokio::test]
 async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
     simulate!();
-    let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1), ("ap", 1)]);
-    cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
-    cluster.write();
-    cluster.start().await;
-    cluster.init().await;
+    let mut cluster = local_regions(&[("eu", 1), ("us", 1), ("ap", 1)]).await;
     let (client, backup) = (cluster.at(1).clone(), temp_path(&cluster, "partial.rqb"));
     let mut held = Vec::new();
     for placement in ["eu", "us", GLOBAL, "ap"] {
@@ -226,11 +223,7 @@ async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
 #[tokio::test]
 async fn an_offline_backup_needs_a_region_without_resources_too() {
     simulate!();
-    let mut cluster = Cluster::configured_in(&[("eu", 1), ("us", 1), ("ap", 1)]);
-    cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
-    cluster.write();
-    cluster.start().await;
-    cluster.init().await;
+    let mut cluster = local_regions(&[("eu", 1), ("us", 1), ("ap", 1)]).await;
     assert_success(&cluster.cli(&["remove-node", "--id", "3", "--shrink"]).await);
     cluster.assert_converged_in(GLOBAL, &[1, 2]).await;
     for id in [1, 2, 3] {

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
 use ratequeue_api::AcquireRequest;
@@ -16,6 +15,7 @@ use serde_json::json;
 
 use crate::cluster::{Cluster, assert_failure, assert_success};
 use crate::harness::{TestDir, concurrency, eventually, run};
+use crate::load::Load;
 use crate::member::Member;
 
 const VALIDITY_DAYS: u32 = 2;
@@ -217,39 +217,12 @@ async fn connection_error(node: &Member, identity: Option<(&Issued, &str)>) -> S
     error
 }
 
-/// A worker that acquires and releases in a loop, and whose requests must not fail.
-struct Worker {
-    stop_flag: Arc<AtomicBool>,
-    grants: Arc<AtomicUsize>,
-    task: tokio::task::JoinHandle<()>,
-}
-
-impl Worker {
-    fn start(client: Client) -> Self {
-        let (stop_flag, grants) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let (should_stop, counter) = (Arc::clone(&stop_flag), Arc::clone(&grants));
-        let task = tokio::spawn(async move {
-            while !should_stop.load(Ordering::Relaxed) {
-                acquire_once(&client).await;
-                counter.fetch_add(1, Ordering::Relaxed);
-            }
-        });
-        Self { stop_flag, grants, task }
-    }
-
-    async fn stop(self) -> usize {
-        self.stop_flag.store(true, Ordering::Relaxed);
-        self.task.await.expect("a request of the worker failed");
-        self.grants.load(Ordering::Relaxed)
-    }
-}
-
 #[tokio::test]
 async fn a_running_cluster_switches_to_tls_node_by_node() {
     simulate!();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("r", concurrency(1)).await;
-    let worker = Worker::start(cluster.client());
+    let load = Load::with_client(cluster.client(), "r", 1);
 
     // First, each node accepts both TLS and plaintext, so clients can keep using plaintext.
     let certs = cluster.create_certificates().await;
@@ -261,20 +234,20 @@ async fn a_running_cluster_switches_to_tls_node_by_node() {
         member.start().await;
         cluster.node(id).ready().await;
     }
-    let grants = worker.stop().await;
-    assert!(grants > 0, "the worker acquired no lease over plaintext");
+    load.wait_for_grants(1).await;
+    load.stop().await.assert_no_failures();
 
     // Then the clients switch to TLS, and the nodes stop accepting plaintext.
     cluster.members.values_mut().for_each(|member| member.enable_tls(&certs));
-    let worker = Worker::start(cluster.client());
+    let load = Load::with_client(cluster.client(), "r", 1);
     for id in 1..=3 {
         let member = cluster.node_mut(id);
         member.stop().await;
         member.start().await;
         cluster.node(id).ready().await;
     }
-    let grants = worker.stop().await;
-    assert!(grants > 0, "the worker acquired no lease over TLS");
+    load.wait_for_grants(1).await;
+    load.stop().await.assert_no_failures();
 
     // Each node advertises its new URL shortly after it starts.
     eventually("every node advertises an https URL", || async {

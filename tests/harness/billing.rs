@@ -37,6 +37,11 @@ pub async fn stable_day() -> String {
     if let left @ ..60 = rest_of_day().as_secs() {
         tokio::time::sleep(Duration::from_secs(left + 2)).await;
     }
+    today()
+}
+
+/// Returns the UTC date.
+pub fn today() -> String {
     time::OffsetDateTime::now_utc().date().to_string()
 }
 

@@ -5,7 +5,7 @@ use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 
 use super::{AP, EU, US, local_regions};
-use crate::backup::{lose_everything, restore};
+use crate::backup::restore_from_new_backup;
 use crate::cluster::{Cluster, GLOBAL, assert_failure, assert_success};
 use crate::harness::{ApiResponse, Client, concurrency, eventually, run};
 
@@ -161,16 +161,7 @@ async fn a_restored_cluster_keeps_the_spend_and_its_regions_keep_reporting() {
         request(cluster.at(node), model).await.is(200);
     }
     await_spend(cluster.at(1), 6).await;
-    let file = cluster.test_dir().path().join("backup").to_str().unwrap().to_owned();
-    let backup = ["backup", "--cluster", cluster.file.to_str().unwrap(), "--to", &file];
-    assert_success(&run(&backup, &[]).await);
-
-    lose_everything(&mut cluster).await;
-    for (node, _) in MODELS {
-        assert_success(&restore(&cluster, node, &file).await);
-    }
-    cluster.start().await;
-    cluster.init().await;
+    restore_from_new_backup(&mut cluster, "").await;
     for (spend, (node, model)) in (7..=10).zip(MODELS.into_iter().cycle()) {
         request(cluster.at(node), model).await.is(200);
         await_spend(cluster.at(node), spend).await;

@@ -18,6 +18,7 @@ mod money;
 mod partition;
 mod placement;
 mod restore;
+mod sharing;
 mod stale;
 mod surge;
 mod visibility;
