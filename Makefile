@@ -82,7 +82,7 @@ lint-sources: setup-lint ## Run the linters that compile nothing
 lint-clippy: setup ## Run clippy
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
-test: setup-test ## Run the quick Rust, Python, TypeScript and compatibility tests, side by side
+test: setup-test ## Run the quick Rust, client and compatibility tests, side by side
 	+@scripts/quick-tests.sh
 
 test-rust-build: ## Compile the quick Rust tests
@@ -97,6 +97,9 @@ test-python: ## Run the Python client's quick tests
 
 test-typescript: ## Run the TypeScript client's quick tests
 	sdk/typescript/check.sh test
+
+test-conformance: ## Play the shared cases through the Python, TypeScript and Rust clients and the proxy
+	sdk/conformance/check.sh test
 
 test-compat: ## Open the data of each release, and compare the previous release's APIs with the current ones
 	scripts/venv.sh
@@ -164,8 +167,9 @@ lint-extra: ## Check the alert rules, manifests and workflows
 	scripts/check/deploy.py
 	scripts/check/workflows.sh
 
-test-python-slow: ## Run the Python client's slow tests
+test-python-slow: ## Run the Python client's slow tests, and the slow shared cases
 	sdk/python/check.sh slow
+	sdk/conformance/check.sh slow
 
 test-typescript-slow: ## Run the TypeScript client's slow tests
 	sdk/typescript/check.sh slow
@@ -210,7 +214,7 @@ test-packages: debug-build ## Build and test the tarball, image, Debian package 
 	scripts/dist/check-empty-cache.sh
 
 CLOCK_SUITES = test-rust test-rust-slow test-python test-python-slow test-typescript test-typescript-slow test-docs \
-  test-readme test-definitions test-long
+  test-conformance test-readme test-definitions test-long
 
 test-clocks: setup-system debug-build ## Run the simulated tests with a new seed or SEED=n, and then on the real clock
 	status=0; for setting in SEED=$(or $(SEED),$$(date +%s)) CLOCK=real; do \

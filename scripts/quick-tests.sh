@@ -18,12 +18,13 @@ wait "$install"
 require install
 {
   stage python make test-python
+  stage compat make test-compat
   stage docs make test-docs
   stage dashboard make test-dashboard
 } &
 {
   stage typescript make test-typescript
-  stage compat make test-compat
+  stage conformance make test-conformance
 } &
 
 # These tests run cargo too.

@@ -25,7 +25,7 @@ jobs:
           - name: clients
             targets: >-
               debug-build install-tests test-python test-python-slow test-typescript test-typescript-slow
-              test-compat test-docs test-readme test-billing test-definitions
+              test-conformance test-compat test-docs test-readme test-billing test-definitions
           - name: system
             targets: debug-build test-chaos test-sim test-dashboard test-browser
     runs-on: ubuntu-24.04

@@ -41,11 +41,11 @@ jobs:
           cargo build --locked --profile "$PROFILE" --bin ratequeue
           strip "target/$PROFILE/ratequeue"
           scripts/dist/macos-wheel.sh "$TARGET" "target/$PROFILE/ratequeue"
-      - name: Run the installed server and proxy against the Python client
+      - name: Run the installed server and proxy against the Python and TypeScript clients
         run: |
           python -m venv target/installed
           target/installed/bin/pip install target/dist/macos/*.whl
-          RATEQUEUE_BIN=$PWD/target/installed/bin/ratequeue sdk/python/check.sh test tests/test_wire.py
+          RATEQUEUE_BIN=$PWD/target/installed/bin/ratequeue sdk/conformance/check.sh test cases/test_wire.py
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.target }}

@@ -10,12 +10,6 @@ use serde_json::{Map, Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 
-/// The cases in a file of `sdk/conformance`.
-pub fn conformance(file: &str) -> Vec<Value> {
-    let path = format!("{}/sdk/conformance/{file}", env!("CARGO_MANIFEST_DIR"));
-    serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
-}
-
 /// Binds a port, and returns it with its URL. Connections are refused until the socket is passed to
 /// [`listen`].
 pub fn bind_port() -> (TcpSocket, String) {
@@ -69,14 +63,6 @@ impl Request {
         stream.read_exact(&mut body).await?;
         let body = serde_json::from_slice(&body).unwrap_or_default();
         Ok(Some(Self { method: method.to_owned(), path: path.to_owned(), headers, body }))
-    }
-
-    /// Returns the parts that all attempts of one acquire share: the idempotency key, and the body
-    /// without `hold_ms`.
-    pub fn identity(&self) -> (String, String) {
-        let mut body = self.body.clone();
-        body.remove("hold_ms");
-        (self.headers["idempotency-key"].clone(), Value::Object(body).to_string())
     }
 }
 

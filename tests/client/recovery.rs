@@ -4,10 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use ratequeue_api::client::Client;
+use ratequeue_api::client::{Client, ClientError};
 use ratequeue_test_clock::simulate;
 use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, BufReader};
@@ -123,4 +123,20 @@ async fn slow_the_client_returns_to_an_earlier_url_once_its_node_recovers() {
     let responder = async || client.lease("g.1").await.unwrap().resource;
     assert_eq!([responder().await, responder().await], ["far", "far"]);
     timeout(Duration::from_secs(30), async { while responder().await != "near" {} }).await.unwrap();
+}
+
+#[tokio::test]
+async fn time_in_which_the_client_is_blocked_is_no_outage() {
+    simulate!();
+    let (_down, url) = bind_port();
+    let (window, blocked) = (Duration::from_secs(1), Duration::from_millis(1_500));
+    let client = Client::new(&url, None, window).unwrap();
+    let block = async {
+        sleep(Duration::from_millis(100)).await;
+        std::thread::sleep(blocked);
+    };
+    let began = Instant::now();
+    let (result, ()) = tokio::join!(client.request("r").acquire(), block);
+    assert!(matches!(result, Err(ClientError::Unavailable(_))), "{result:?}");
+    assert!(began.elapsed() > blocked + window * 3 / 4, "{:?}", began.elapsed());
 }

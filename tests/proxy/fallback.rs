@@ -4,10 +4,9 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join_all};
 use ratequeue_test_clock::{bound, simulate};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::setup::{ProxyProcess, Setup, USAGE, Upstream, assert_rejected, send};
-use crate::client::overload::{Fake, cases};
 use crate::harness::{InProcessNode, concurrency};
 
 /// The response of a scripted node that has no free capacity.
@@ -24,45 +23,6 @@ fn accept_all(upstream: Upstream) {
             upstream.next().await.1.respond(200, "", USAGE).await;
         }
     });
-}
-
-async fn play(case: Value) {
-    let ((fake, urls), upstream) = (Fake::start(&case), Upstream::start().await);
-    let wait = format!("{}ms", case["timeout_ms"].as_u64().unwrap_or(600_000));
-    let flags = ["--wait", &wait, "--on-unavailable", case["mode"].as_str().unwrap_or("deny")];
-    let proxy = ProxyProcess::start(&urls, &upstream.url, "r", &flags).await;
-    accept_all(upstream);
-    let outcome = async || {
-        let grants = fake.grants();
-        match send(proxy.chat().body(SHORT)).await.unwrap().status().as_u16() {
-            200 if fake.grants() > grants => "held",
-            200 => "degraded",
-            429 => "rejected",
-            503 => "unavailable",
-            status => panic!("{}: {status}", case["name"]),
-        }
-    };
-
-    let began = Instant::now();
-    let (first, elapsed) = (outcome().await, began.elapsed());
-    if first == "held" {
-        // A delayed grant may have come too late.
-        proxy.wait_for_metric("forwarded_total{lease=\"held\"} 1").await;
-    }
-    if let Some(next) = case["expect"]["next"].as_str() {
-        assert_eq!(outcome().await, next, "{}", case["name"]);
-    }
-    fake.check(first, elapsed).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_follows_the_shared_outage_rule() {
-    simulate!();
-    // The proxy has a fixed retry timeout, and generates all keys.
-    let is_playable = |case: &Value| case["retry_timeout_ms"].is_null() && case["key"].is_null();
-    let cases: Vec<_> = cases().into_iter().filter(is_playable).collect();
-    assert!(cases.len() >= 15);
-    try_join_all(cases.into_iter().map(|case| tokio::spawn(play(case)))).await.unwrap();
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-"""Responses that the application leaves, or reads slowly. ``test_wire.py`` has the cases that all clients share."""
+"""Responses that the application leaves, or reads slowly. ``sdk/conformance`` has the cases that all clients share."""
 
 import asyncio
 import gc

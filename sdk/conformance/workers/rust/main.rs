@@ -1,0 +1,32 @@
+//! The worker of the Rust client. `driver/worker.py` describes its protocol.
+
+#![expect(clippy::unwrap_used, reason = "a malformed command is a bug of the driver")]
+
+mod commands;
+mod messages;
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+fn main() {
+    // A panic in a task would leave the driver waiting for its reply.
+    std::panic::set_hook(Box::new(|panic| {
+        eprintln!("{panic}");
+        std::process::abort();
+    }));
+
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    let objects = Arc::new(commands::Objects::default());
+    for line in std::io::stdin().lines() {
+        let command: Value = serde_json::from_str(&line.unwrap()).unwrap();
+        let objects = Arc::clone(&objects);
+        runtime.spawn(async move {
+            messages::emit(&match objects.run(&command).await {
+                Ok(result) => json!({"id": command["id"], "result": result}),
+                Err(error) => json!({"id": command["id"], "error": error}),
+            });
+        });
+    }
+}
