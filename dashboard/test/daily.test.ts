@@ -12,6 +12,7 @@ import {
   unpricedWords,
 } from "../src/words/daily.ts";
 import { commonRanges, completeRange } from "../src/words/days.ts";
+import { usageCsv } from "../src/words/usage-csv.ts";
 import { filterError, parseUsageQuery } from "../src/words/usage-query.ts";
 
 function row(more: Partial<DailyUsage>): DailyUsage {
@@ -63,6 +64,20 @@ test("the largest dimensions are named, and the others counted", () => {
 test("each missing price is named once", () => {
   const rows = [row({ unpriced: ["searches"] }), row({}), row({ unpriced: ["flex_input", "searches"] })];
   expect([unpricedWords(rows), unpricedWords([row({})])]).toEqual(["flex_input, searches", ""]);
+});
+
+test("the CSV file has each group's spend with six decimals", () => {
+  const rows = [
+    row({ spend: 7_500, estimated_spend: 1 }),
+    row({ spend: 2_000_000, estimated_spend: 0 }),
+    row({ lane: "b" }),
+  ];
+  expect(usageCsv(rows, ["lane"]).split("\n")).toEqual([
+    "lane,leases,estimated,used,spend,estimated_spend",
+    "a,2,0,20,2.007500,0.000001",
+    "b,1,0,10,,",
+    "",
+  ]);
 });
 
 test("the chart has days without usage, and one layer for all small lanes", () => {

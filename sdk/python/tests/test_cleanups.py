@@ -175,9 +175,11 @@ def test_a_batch_of_cleanups_cancels_and_states_no_deadline() -> None:
     assert not played.core.deferred.has_pending(played.now)
 
 
-def test_a_cleanup_is_retried_for_ten_minutes(caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.parametrize("count", [1, 3], ids=["alone", "in a batch"])
+def test_a_cleanup_is_retried_for_ten_minutes(count: int, caplog: pytest.LogCaptureFixture) -> None:
     played = Played(lambda send: answer(send, {"code": "no-quorum"}))
-    played.run(abandon(played.core))
+    for _ in range(count):
+        played.run(abandon(played.core))
     played.run(abandoning.send_deferred(played.core))
     assert 600 <= played.now - 1000 < 610
     assert "were not cleaned up" in caplog.text

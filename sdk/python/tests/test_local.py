@@ -91,3 +91,13 @@ def test_the_local_limiter_frees_what_it_charged() -> None:
     assert limiter.acquire(1, 0.0)[0] == 0
     limiter.release(before)
     assert limiter.acquire(1, 0.0)[0] > 0
+
+
+def test_a_limit_keeps_its_usage_when_its_quota_changes() -> None:
+    limiter = LocalLimiter()
+    rate = {"kind": "rate", "quota": 100, "window_ms": 60_000}
+    limiter.resize({"tpm": rate}, Fraction(1))
+    assert limiter.acquire(100, 0.0)[0] == 0
+    limiter.resize({"tpm": {**rate, "quota": 110}}, Fraction(1))
+    assert limiter.acquire(11, 1.0)[0] == pytest.approx(59)
+    assert limiter.acquire(10, 1.0)[0] == 0

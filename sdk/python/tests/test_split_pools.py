@@ -134,6 +134,8 @@ class Scenario:
             await self.call(step)
         elif action == "queues":
             await until(step, lambda: {name: self.queue(name) for name in value} == value)
+        elif action == "releases":
+            await until(step, lambda: len(self.gate.bodies("release")) == value)
         elif action == "release":
             await next(lease for lease in self.leases if lease.resource == self.prefix + value).release()
             await until("a waiter is granted", lambda: any(waiter.done() for waiter in self.waiters))

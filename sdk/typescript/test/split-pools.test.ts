@@ -24,7 +24,10 @@ type QueueFields = { waiters?: number; wait_ms: number; code?: string };
 type Step = Partial<
   Record<"try" | "wait" | "result" | "release" | "cut" | "create" | "placement" | Change, string> &
     Record<"key" | "allow" | "repeat" | "cancel" | "shed", boolean> &
-    Record<"timeout_ms" | "times" | "sent_max", number> & { sent: string[]; queues: Record<string, number[]> }
+    Record<"timeout_ms" | "times" | "sent_max" | "releases", number> & {
+      sent: string[];
+      queues: Record<string, number[]>;
+    }
 >;
 type Change = (typeof CHANGES)[number];
 
@@ -175,6 +178,8 @@ class Scenario {
       await this.#leases.find(({ resource }) => resource === this.prefix + step.release)?.release();
       await until(() => this.#leases.length > granted);
     }
+    if (step.releases)
+      await until(() => this.paths.filter((path) => path.endsWith("/release")).length === step.releases);
     if (step.cut !== undefined) this.#cut = step.cut.split(" ");
     if (step.shed) this.#sheds = true;
     if (step.cancel) {
