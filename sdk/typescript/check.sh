@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks the TypeScript client. Needs Node.js 20 or later, and python3 for the mock provider.
 #   lint   format, lint and types
-#   test   the quick tests
+#   test [NAME...]  the quick tests, or test/NAME.test.ts
 #   order reverse|SEED [NAME...]  the quick tests, or test/NAME.test.ts, in reverse or shuffled by a number
 #   slow   leader loss under load, and one program with and without install
 #   versions  that program on the oldest SDKs and beside OpenTelemetry and msw; spans; install on newer Node.js
@@ -56,6 +56,13 @@ require_binary() {
   [ -x "$RATEQUEUE_BIN" ] || fail "$RATEQUEUE_BIN is missing: run cargo build, or set RATEQUEUE_BIN"
 }
 
+# Sets `files` to the named test files, or to all quick ones.
+select_files() {
+  files=()
+  for name in "$@"; do files+=("build/test/$name.test.js"); done
+  [ $# -gt 0 ] || files=(build/test/*.test.js)
+}
+
 run_files() {
   node --import ./build/test/preload.js --test --test-concurrency=2 --test-timeout=900000 "$@"
 }
@@ -69,15 +76,14 @@ lint)
 test)
   require_binary
   build
-  run_files --test-reporter=dot build/test/*.test.js
+  select_files "${@:2}"
+  run_files --test-reporter=dot "${files[@]}"
   ;;
 order)
   [[ ${2:-} =~ ^(reverse|[0-9]+)$ ]] || fail "usage: check.sh order reverse|SEED [NAME...]" 2
   require_binary
   build
-  files=()
-  for name in "${@:3}"; do files+=("build/test/$name.test.js"); done
-  [ $# -gt 2 ] || files=(build/test/*.test.js)
+  select_files "${@:3}"
   echo "TypeScript test order: $2"
   RATEQUEUE_TEST_ORDER=$2 node --import ./build/test/preload.js --import ./build/test/order/register.js build/test/order/run.js "${files[@]}"
   ;;
