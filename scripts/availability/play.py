@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import itertools
 import json
-import os
 import random
 import signal
 import sys
@@ -15,8 +14,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
-import lan
-import mesh
+import net
 from launcher import end_on_signals
 from layout import Failed, Layout
 from stage import Nodes, Stage
@@ -41,8 +39,7 @@ def _staged(binary: Path, case: Case, directory: Path, is_real: bool) -> Iterato
     with contextlib.ExitStack() as stack:
         if is_real:
             end_on_signals()
-            lan.sweep("av")
-            network = stack.enter_context(mesh.running(f"av{os.getpid()}", case.regions, _NODES))
+            network = stack.enter_context(net.running("av", case.regions, _NODES, 0, has_node_namespaces=True))
             stage = Stage(Nodes(binary, network, directory, None), directory, rng)
             stage.shim_disks()
         else:

@@ -4,7 +4,6 @@ from __future__ import annotations
 import contextlib
 import importlib
 import json
-import os
 import random
 import time
 from collections.abc import Callable, Iterator
@@ -132,21 +131,10 @@ def staged(scenario: Scenario, binary: Path, folder: Path, dice: random.Random) 
                 disk.remove()
 
 
-@contextlib.contextmanager
-def network(scenario: Scenario) -> Iterator[Any]:
-    tag = f"ch{os.getpid()}"
+def network(scenario: Scenario) -> contextlib.AbstractContextManager[Layout]:
     if scenario.regions == ONE_REGION:
-        plan = lan.up(tag, scenario.nodes + scenario.strangers)
-        try:
-            yield plan
-        finally:
-            lan.down(tag)
-    else:
-        state = net.up(tag, scenario.regions, 3, _RTT_MS, os.getpid())
-        try:
-            yield Layout.from_json(state)
-        finally:
-            net.down(tag)
+        return lan.running("ch", scenario.nodes + scenario.strangers)
+    return net.running("ch", scenario.regions, 3, _RTT_MS)
 
 
 def workload_of(scenario: Scenario, stage: Stage, clients: int) -> Workload:

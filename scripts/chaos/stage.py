@@ -22,13 +22,13 @@ import system
 from call import Caller
 from disks import Disk
 from history import History
+from launcher import eventually
 from launcher.namespaced import NamespacedCluster as Cluster
 from layout import Failed, Layout, Node
 from workload import FRESH, Resource, Workload, write
 
 _HERE = Path(__file__).resolve().parent
 _READY_MAX_S = 40.0
-_POLL_EVERY_S = 0.05
 _MEMBERS_MAX_S = 60.0
 # A fresh acquire and release has to come through a node that has a majority within this.
 _WORKS_WITHIN_S = 10.0
@@ -56,7 +56,7 @@ class Nodes(Cluster):
     # its log says all that was decided.
     checkpoint_interval = "1m"
 
-    def __init__(self, binary: Path, plan: lan.Lan | Layout, folder: Path, members: list[int] | None) -> None:
+    def __init__(self, binary: Path, plan: Layout, folder: Path, members: list[int] | None) -> None:
         self.members = members
         # How many files a node may open, where it is not as many as this process may.
         self.files_max: dict[int, int | None] = {}
@@ -195,12 +195,7 @@ class Stage:
         return terms
 
     def until(self, what: str, found: Callable[[], Any], within_s: float) -> Any:
-        end = time.monotonic() + within_s
-        while not (value := found()):
-            if time.monotonic() > end:
-                raise Failed(f"after {within_s:.0f} s it is not so that {what}")
-            time.sleep(_POLL_EVERY_S)
-        return value
+        return eventually(what, found, within_s)
 
     def confirm(self, is_so: bool, what: str) -> None:
         if not is_so:
@@ -445,7 +440,7 @@ class Stage:
 
     @property
     def tag(self) -> str:
-        assert isinstance(self.nodes.plan, Layout), "this fault is for several regions"
+        assert not isinstance(self.nodes.plan, lan.Lan), "this fault is for several regions"
         return self.nodes.plan.tag
 
     def cut(self, *ways: tuple[int, int]) -> None:
@@ -453,12 +448,12 @@ class Stage:
         self.lan.cut(ways)
 
     def set_link(self, source: int, target: int, delay_ms: float, loss_percent: float) -> None:
-        """Sets the delay and the loss of one direction between two nodes. Needs the network of mesh.py."""
-        self.nodes.plan.set_link(self.node(source), self.node(target), delay_ms, loss_percent)
+        """Sets the delay and the loss of one direction between two nodes. Needs net.py with node namespaces."""
+        net.set_link(self.tag, self.node(source), self.node(target), delay_ms, loss_percent)
 
     def cut_clients(self, number: int, is_cut: bool) -> None:
-        """Drops the packets between a node and all clients, or stops doing so. Needs the network of mesh.py."""
-        self.nodes.plan.cut_clients(self.node(number), is_cut)
+        """Drops the packets between a node and all clients, or stops doing so. Needs node namespaces."""
+        net.cut_clients(self.nodes.plan.namespace_of(self.node(number)), is_cut)
 
     def cut_between(self, some: Iterable[int], others: Iterable[int]) -> None:
         """Nothing arrives either way."""

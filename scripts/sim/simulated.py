@@ -49,7 +49,7 @@ class OneRegion(Lan):
 
 
 def one_region(nodes: int) -> Lan:
-    return OneRegion("sim", nodes, _SUBNET)
+    return OneRegion("sim", 1, nodes, _SUBNET)
 
 
 def regions(count: int, nodes: int) -> Layout:
@@ -250,7 +250,7 @@ class Simulated(Stage):
 class Machines(Nodes):
     """Nodes that the machine knows by their ids. Their disks lose what was not synced when their power is cut."""
 
-    def __init__(self, binary: Path, plan: Lan | Layout, folder: Path, members: list[int] | None, has_disks: bool) -> None:
+    def __init__(self, binary: Path, plan: Layout, folder: Path, members: list[int] | None, has_disks: bool) -> None:
         super().__init__(binary, plan, folder, members)
         if has_disks:
             self.disks = {number: Disk(folder, number) for number in range(1, plan.nodes + 1)}  # type: ignore[misc]

@@ -54,6 +54,8 @@ class Layout:
     regions: int
     nodes: int
     subnet: str
+    # Otherwise the nodes of a region share a namespace, and no fault can separate them.
+    has_node_namespaces: bool = False
 
     def __post_init__(self) -> None:
         check_tag(self.tag)
@@ -74,7 +76,18 @@ class Layout:
         return f"{self.tag}r{region}"
 
     def namespace_of(self, node: Node) -> str:
+        if self.has_node_namespaces:
+            return f"{self.tag}n{(node.region - 1) * self.nodes + node.index}"
         return self.namespace(node.region)
+
+    def nodes_by_namespace(self) -> dict[str, list[Node]]:
+        found: dict[str, list[Node]] = {}
+        for node in self.all_nodes():
+            found.setdefault(self.namespace_of(node), []).append(node)
+        return found
+
+    def all_nodes(self) -> list[Node]:
+        return [node for region in self.region_numbers() for node in self.nodes_of(region)]
 
     def nodes_of(self, region: int) -> list[Node]:
         first = (region - 1) * self.nodes
@@ -102,11 +115,6 @@ class Layout:
             ],
         }
 
-    @staticmethod
-    def from_json(state: dict[str, Any]) -> Layout:
-        regions = state["regions"]
-        return Layout(state["tag"], len(regions), len(regions[0]["nodes"]), state["subnet"])
-
 
 @functools.cache
 def host(subnet: str, number: int) -> str:
@@ -123,7 +131,7 @@ def router(tag: str) -> str:
 
 
 def is_namespace_of(tag: str, name: str) -> bool:
-    return re.fullmatch(re.escape(tag) + r"(wan|r\d+)", name) is not None
+    return re.fullmatch(re.escape(tag) + r"(wan|[rn]\d+)", name) is not None
 
 
 def choose_subnet(tag: str, taken: Iterable[str]) -> str:

@@ -14,29 +14,49 @@ Start a node with `ip netns exec NAMESPACE`. Its HTTP address is always reachabl
 
 import argparse
 import json
+import os
 import socket
 import subprocess
 import sys
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import asdict
 from typing import Any
 
 import layout
+import namespaces
 import router
 import system
 from launcher import Failed
-from layout import Layout, Usage
+from layout import Layout, Node, Usage
 
 State = dict[str, Any]
 
+_CUT_CLIENTS = """
+table ip clients {
+  chain in { type filter hook input priority filter; iifname "http" drop; }
+  chain out { type filter hook output priority filter; oifname "http" drop; }
+}
+"""
 
-def up(tag: str, regions: int, nodes: int, rtt_ms: float, until_pid: int = 0) -> State:
-    """Creates a network, which lasts until `down` or until the process `until_pid` exits."""
+
+@contextmanager
+def running(
+    prefix: str, regions: int, nodes: int, rtt_ms: float, has_node_namespaces: bool = False
+) -> Iterator[Layout]:
+    """Creates a network for this process. Leaving the block removes it, and kills the processes in it."""
+    plan = up(f"{prefix}{os.getpid()}", regions, nodes, rtt_ms, os.getpid(), has_node_namespaces)
+    try:
+        yield plan
+    finally:
+        down(plan.tag)
+
+
+def up(tag: str, regions: int, nodes: int, rtt_ms: float, until_pid: int, has_node_namespaces: bool = False) -> Layout:
+    """Creates a network, which lasts until `down`, or until the process `until_pid` exits if that is not 0."""
     _check_rtt(rtt_ms)
-    system.check_able()
-    plan: State = Layout(tag, regions, nodes, layout.choose_subnet(tag, system.addresses())).as_json()
-    if any(layout.is_namespace_of(tag, name) for name in system.namespaces()):
-        raise Failed(f"the tag {tag} is in use: choose another, or run net.py down --tag {tag}")
-    command = ["setsid", "--fork", sys.executable, router.__file__, json.dumps(plan), str(until_pid)]
+    plan = Layout(tag, regions, nodes, namespaces.free_subnet(tag), has_node_namespaces)
+    command = ["setsid", "--fork", sys.executable, router.__file__, json.dumps(asdict(plan)), str(until_pid)]
     if error := subprocess.check_output(command, stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT, text=True):
         raise Failed(f"cannot create the network: {error}")
     set_rtt(tag, rtt_ms)
@@ -66,6 +86,15 @@ def heal(tag: str) -> State:
 def set_rtt(tag: str, rtt_ms: float) -> State:
     _check_rtt(rtt_ms)
     return _update(tag, rtt_ms=rtt_ms)
+
+
+def set_link(tag: str, source: Node, target: Node, delay_ms: float, loss_percent: float) -> None:
+    """Changes one direction between the namespaces of two nodes, until the next change between regions."""
+    _update(tag, link=[source.peer_ip, target.peer_ip, delay_ms, loss_percent])
+
+
+def cut_clients(namespace: str, is_cut: bool) -> None:
+    system.nft(namespace, _CUT_CLIENTS if is_cut else "delete table ip clients")
 
 
 def status(tag: str) -> State:
@@ -100,7 +129,7 @@ def _check_rtt(rtt_ms: float) -> None:
 def _run(args: argparse.Namespace) -> State | None:
     match args.command:
         case ["up"]:
-            return up(args.tag, args.regions, args.nodes, args.rtt_ms, args.until_pid)
+            return up(args.tag, args.regions, args.nodes, args.rtt_ms, args.until_pid).as_json()
         case ["cut", "all"]:
             return cut(args.tag, list(range(1, status(args.tag)["regions"] + 1)))
         case ["cut", *regions] if regions:

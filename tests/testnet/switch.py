@@ -1,7 +1,6 @@
 """Forwards IP packets between the TUN devices of network namespaces, with a delay and a loss for each direction.
 
-It runs in user space because not every kernel has netem. As a script, it takes arguments of the form
-ADDRESS=DESCRIPTOR, and reads lines of `SOURCE TARGET DELAY_MS LOSS_PERCENT` until its standard input ends.
+It runs in user space because not every kernel has netem.
 """
 
 from __future__ import annotations
@@ -14,7 +13,6 @@ import random
 import select
 import socket
 import struct
-import sys
 import time
 
 import system
@@ -22,7 +20,6 @@ import system
 _READ_BYTES = 65_536
 # Further packets are dropped, as by a router with a full queue.
 _QUEUED_MAX = 50_000
-_STDIN = 0
 # From linux/if_tun.h.
 _TUNSETIFF = 0x400454CA
 _IFF_TUN_NO_PI = 0x1001
@@ -72,16 +69,3 @@ class Switch:
         delay_s, loss = self._links.get((source, target), (0.0, 0.0))
         if is_ipv4 and target in self._devices and random.random() >= loss and len(self._queue) < _QUEUED_MAX:
             heapq.heappush(self._queue, (time.monotonic() + delay_s, self._devices[target], packet))
-
-
-def main() -> None:
-    pairs = (argument.split("=") for argument in sys.argv[1:])
-    switch, partial_line = Switch({address: int(device) for address, device in pairs}), ""
-    while data := os.read(switch.forward_until(_STDIN), _READ_BYTES):
-        *lines, partial_line = (partial_line + data.decode()).split("\n")
-        for source, target, delay_ms, loss_percent in map(str.split, lines):
-            switch.set_link(source, target, float(delay_ms), float(loss_percent))
-
-
-if __name__ == "__main__":
-    main()

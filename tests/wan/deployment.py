@@ -104,9 +104,8 @@ class Deployment(Cluster):
 @contextmanager
 def deployed(directory: Path, regions: list[str], round_trip_ms: int) -> Iterator[Deployment]:
     """Yields a deployment with one node for each item of `regions`. None is started yet."""
-    plan = Layout.from_json(net.up(f"op{os.getpid()}", len(SITES), 1, round_trip_ms, os.getpid()))
-    try:
-        with Deployment(directory, plan, regions, round_trip_ms) as deployment:
-            yield deployment
-    finally:
-        net.down(plan.tag)
+    with (
+        net.running("op", len(SITES), 1, round_trip_ms) as plan,
+        Deployment(directory, plan, regions, round_trip_ms) as deployment,
+    ):
+        yield deployment

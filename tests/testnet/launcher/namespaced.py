@@ -1,15 +1,13 @@
 """A cluster on a network of lan.py or net.py. Node ids count from 1, region by region."""
 
-import os
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
 import net
 from call import Caller
-from lan import Lan
 from layout import Layout, Node
 
 from .cluster import Cluster, Member
@@ -21,7 +19,7 @@ _REQUEST_S = 2.0
 class NamespacedCluster(Cluster):
     process_group = 0
 
-    def __init__(self, binary: Path, plan: Layout | Lan, folder: Path) -> None:
+    def __init__(self, binary: Path, plan: Layout, folder: Path) -> None:
         super().__init__(binary, folder, plan.tag)
         self.plan = plan
         # No other machine reaches this network.
@@ -82,11 +80,10 @@ class NamespacedCluster(Cluster):
 @contextmanager
 def across_regions(binary: Path, regions: int, nodes: int, rtt_ms: float) -> Iterator[NamespacedCluster]:
     """Runs a temporary cluster with `nodes` in each region of a new network. Needs root."""
-    tag = f"cl{os.getpid()}"
-    plan = Layout.from_json(net.up(tag, regions, nodes, rtt_ms, os.getpid()))
-    with ExitStack() as stack:
-        stack.callback(net.down, tag)
-        directory = stack.enter_context(tempfile.TemporaryDirectory(prefix=f"ratequeue-{tag}-"))
-        cluster = stack.enter_context(NamespacedCluster(binary.resolve(), plan, Path(directory)))
+    with (
+        net.running("cl", regions, nodes, rtt_ms) as plan,
+        tempfile.TemporaryDirectory(prefix=f"ratequeue-{plan.tag}-") as directory,
+        NamespacedCluster(binary.resolve(), plan, Path(directory)) as cluster,
+    ):
         cluster.start()
         yield cluster
