@@ -15,7 +15,6 @@ import argparse
 import dataclasses
 import json
 import math
-import multiprocessing
 import os
 import shutil
 import subprocess
@@ -23,7 +22,6 @@ import sys
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
-from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 
@@ -31,6 +29,7 @@ _ROOT = Path(__file__).resolve().parents[2]
 _MODULES = [str(_ROOT / path) for path in ("scripts", "scripts/sim", "scripts/chaos", "tests/testnet")]
 sys.path[:1] = _MODULES
 
+import pinned  # noqa: E402
 import world  # noqa: E402
 
 from availability import safety, targets  # noqa: E402
@@ -109,21 +108,13 @@ def _run_case(args: argparse.Namespace, case: Case) -> Verdict:
     return verdict
 
 
-def _take_core(cores: multiprocessing.SimpleQueue[int]) -> None:
-    os.sched_setaffinity(0, {cores.get()})
-    world.prepare()
-
-
 def _run_all(args: argparse.Namespace, cases: list[Case]) -> Iterator[Verdict]:
     if args.real:
         yield from map(partial(_run_case, args), cases)
         return
     # Python reads the clock when it compiles a module, so a stale cache would change the run of a seed.
     subprocess.call([_PYTHON, "-m", "compileall", "-qq", args.client, Path(__file__).parent, *_MODULES[1:]])
-    cores: multiprocessing.SimpleQueue[int] = multiprocessing.SimpleQueue()
-    for core in world.cores():
-        cores.put(core)
-    with ProcessPoolExecutor(min(args.jobs, len(world.cores())), initializer=_take_core, initargs=(cores,)) as pool:
+    with pinned.pool(min(args.jobs, len(world.cores()))) as pool:
         yield from pool.map(partial(_run_case, args), cases)
 
 

@@ -11,13 +11,10 @@ from __future__ import annotations
 
 import argparse
 import json
-import multiprocessing
-import os
 import shutil
 import sys
 import tempfile
 from collections import Counter
-from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 
@@ -26,6 +23,7 @@ _ROOT = _HERE.parents[1]
 _MODULES = [str(_ROOT / path) for path in ("scripts/distance", "scripts/sim", "scripts/chaos", "tests/testnet")]
 sys.path[1:1] = _MODULES
 
+import pinned  # noqa: E402
 import world  # noqa: E402
 from cases import draw  # noqa: E402
 from oracles import Verdict, judge  # noqa: E402
@@ -33,11 +31,6 @@ from oracles import Verdict, judge  # noqa: E402
 # A run whose simulated clock stands still for this much real time has hung.
 _HANG_S = 300.0
 _MISSES_MAX = 0.05
-
-
-def _take_core(cores: multiprocessing.SimpleQueue[int]) -> None:
-    os.sched_setaffinity(0, {cores.get()})
-    world.prepare()
 
 
 def run(machine: Path, binary: Path, keep: bool, seed: int) -> tuple[Verdict, Path]:
@@ -71,14 +64,11 @@ def main() -> int:
     except (OSError, world.Unable) as error:
         parser.error(str(error))
 
-    cores: multiprocessing.SimpleQueue[int] = multiprocessing.SimpleQueue()
-    for core in world.cores():
-        cores.put(core)
     seeds = range(args.seed, args.seed + args.seeds)
     judged: Counter[str] = Counter()
     missed: Counter[str] = Counter()
     violations = 0
-    with ProcessPoolExecutor(len(world.cores()), initializer=_take_core, initargs=(cores,)) as pool:
+    with pinned.pool(len(world.cores())) as pool:
         results = pool.map(partial(run, machine, args.binary.resolve(), args.keep), seeds)
         for seed, (verdict, directory) in zip(seeds, results, strict=True):
             print(draw(seed))
