@@ -51,18 +51,23 @@ def _definitions() -> Iterator[tuple[str, dict[str, Any]]]:
         yield f"resources/{name}", model | {"prices": prices}
 
 
-@contextlib.contextmanager
-def running(stage: Stage, seed: int) -> Iterator[None]:
+def running(stage: Stage, seed: int) -> contextlib.AbstractContextManager[None]:
     """Runs the tenants' client. Enter it after the other clients have started, and leave it on a healed cluster."""
     for path, spec in _definitions():
         status, body = stage.ask("PUT", f"/v1/{path}", spec | {"placement": stage.group})
         stage.require(status < 300, f"{path} was rejected: {body}")
-    command = [sys.executable, "-S", str(Path(__file__).with_name("budget_client.py")), str(stage.folder), str(seed)]
+    return running_client(stage, "budget_client.py", seed, _END_S)
+
+
+@contextlib.contextmanager
+def running_client(stage: Stage, script: str, seed: int, end_s: float) -> Iterator[None]:
+    """Runs a client of tenants, which must exit cleanly within `end_s` after the block."""
+    command = [sys.executable, "-S", str(Path(__file__).with_name(script)), str(stage.folder), str(seed)]
     with (stage.folder / "clients.log").open("ab") as log, subprocess.Popen(command, stderr=log) as client:
         try:
             yield
             client.terminate()
-            stage.require(client.wait(_END_S) == 0, "the tenants' client failed: see clients.log")
+            stage.require(client.wait(end_s) == 0, "the tenants' client failed: see clients.log")
         finally:
             client.kill()
 

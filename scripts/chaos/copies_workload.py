@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import json
-import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import copies_journal
-from budget_workload import HISTORY
+from budget_workload import HISTORY, running_client
 from copies_tenants import CAPS, GLOBAL, PRICES, SLOTS, resources
 
 if TYPE_CHECKING:
@@ -52,16 +49,10 @@ def running(stage: Stage, seed: int) -> Iterator[None]:
         status, body = stage.ask("PUT", f"/v1/{path}", spec)
         if status >= 300:
             raise RuntimeError(f"{path} was rejected: {body}")
-    command = [sys.executable, "-S", str(Path(__file__).with_name("copies_client.py")), str(stage.folder), str(seed)]
-    with (stage.folder / "clients.log").open("ab") as log, subprocess.Popen(command, stderr=log) as client:
-        try:
-            # Lets the tenants spend before the first fault, and varies its distance from the end of the minute.
-            stage.hold(2, 7)
-            yield
-            client.terminate()
-            stage.require(client.wait(_END_S) == 0, "the tenants' client failed: see clients.log")
-        finally:
-            client.kill()
+    with running_client(stage, "copies_client.py", seed, _END_S):
+        # Lets the tenants spend before the first fault, and varies its distance from the end of the minute.
+        stage.hold(2, 7)
+        yield
 
 
 def _period_starts(first_ns: int) -> dict[str, list[int]]:
