@@ -101,7 +101,7 @@ clients() {
   "$python" -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "$dist/out" sdk/python
   # In a copy, because npm writes to the package directory.
   mkdir "$work/npm"
-  git ls-files -z sdk/typescript sdk/conformance | xargs -0 cp --parents -t "$work/npm"
+  git ls-files -z sdk/typescript sdk/conformance docs/openapi.json | xargs -0 cp --parents -t "$work/npm"
   # Trusted publishing requires the package to name the repository that built it.
   if [ -n "${GITHUB_REPOSITORY:-}" ]; then
     (cd "$work/npm/sdk/typescript" && npm pkg set repository.type=git repository.directory=sdk/typescript \

@@ -7,7 +7,7 @@
 #   versions  that program on the oldest SDKs and beside OpenTelemetry and msw; spans; install on newer Node.js
 #   package  the packed tarball on Node.js, Deno and Bun
 #   workerd  the packed tarball in the runtime of Cloudflare Workers
-#   prepare  install the dependencies and generate the provider data
+#   prepare  install the dependencies and generate the provider data and the API types
 #   build  compile the tests and bench/ into build/
 #   bench  build, and install the libraries that the benchmark compares with
 #   frameworks  build, and install the SDKs that sdk/python/check.sh frameworks tests
@@ -36,6 +36,7 @@ prepare() {
   for input in build.mjs package.json ../conformance/{providers,presets}.json; do
     [ src/data.generated.ts -nt "$input" ] || node build.mjs --data
   done
+  node generate-types.mjs
 }
 
 # Leaves build/ alone if no source has changed, so that several checks can run at once after one build.

@@ -81,7 +81,7 @@ RESOURCES = {
 @pytest.fixture(params=["python", "typescript"])
 def program(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> list[str]:
     directory = tmp_path_factory.mktemp("previous")
-    previous.extract(directory, "sdk")
+    previous.extract(directory, "sdk", "docs/openapi.json")
     package = directory / "sdk" / request.param
     if request.param == "python":
         return [sys.executable, "-c", PYTHON, str(package / "src")]

@@ -1,4 +1,11 @@
-/** Public option and response types. Response types use the field names of the HTTP API. */
+/**
+ * The public types. Definitions and responses use the field names of the HTTP API, and
+ * `generate-types.mjs` generates their types from the OpenAPI document.
+ */
+
+import type { Limit, Resource } from "./api.generated.js";
+
+export type * from "./api.generated.js";
 
 /** A tenant or a user: any text, or an integer. `42` and `"42"` are the same. */
 export type Id = string | number | bigint;
@@ -176,77 +183,8 @@ export interface Feedback {
   observed?: Readonly<Record<string, Observation>> | undefined;
 }
 
-/** Known values of a string field, to which a newer server may add. */
-type Open<T extends string> = T | (string & Record<never, never>);
-
 /** A number of units. Money is an integer of millionths, or currency as text with a decimal point: `"2.50"`. */
 export type Amount = number | string;
-
-export interface Limit<A extends Amount = number> {
-  kind: Open<"rate" | "concurrency">;
-  quota: A;
-  window_ms?: number;
-  /** In place of `window_ms`: the calendar period at whose start a `fixed_window` resets. */
-  period?: Open<"minute" | "hour" | "day" | "week" | "month">;
-  /** The IANA time zone of `period`. Default: `UTC`. */
-  time_zone?: string;
-  algorithm?: Open<"sliding_window" | "token_bucket" | "fixed_window">;
-  burst?: A;
-  /** The burst that a preset chose. Unless you set another `burst`, no window admits more than `quota`. */
-  preset_burst?: number;
-  overdraft?: boolean;
-  /** `one`, `load`, the name of a dimension, or in a budget `spend`. */
-  cost?: Open<"one" | "load" | "spend">;
-  true_up?: Open<"both" | "debit_only" | "none">;
-}
-
-/** An omitted field comes from the entries of shorter prefixes. An empty `max` means no ceiling. */
-export interface Lane<A extends Amount = number> {
-  /** Share of the granted load while lanes compete: 1 (default) to 1,000. */
-  weight?: number;
-  /** The most that the lane may use, by limit name. */
-  max?: Record<string, A>;
-  /** The units that other lanes cannot take, by limit name. */
-  reserve?: Record<string, A>;
-  max_waiting?: number;
-}
-
-/** A definition with all of its limits. */
-export interface Resource<A extends Amount = number> {
-  limits: Record<string, Limit<A>>;
-  /** The template that this resource follows, whatever its name; `""` for none. */
-  plan?: string;
-  placement?: string;
-  /** `fast` lets nodes grant from reserved blocks without waiting for a commit. Default: `committed`. */
-  grants?: Open<"committed" | "fast">;
-  queue?: {
-    max_waiting?: number;
-    /** If it is unset, an acquire waits for its `timeoutMs`, or ten minutes without one. */
-    max_wait_ms?: number;
-    claim_ms?: number;
-    /** Rejects an acquire at once if it cannot be granted within its wait. Default: false. */
-    fail_fast?: boolean;
-  };
-  lease?: { default_ttl_ms?: number; max_ttl_ms?: number };
-  feedback?: {
-    max_pause_ms?: number;
-    headroom_percent?: number;
-    /** Gives each rate limit a pace that follows the provider, up to its quota. Default: false. */
-    adaptive?: boolean;
-  };
-  /** Settings by lane name. A prefix such as `pro:*` or `*` applies to each other lane that has it. */
-  lanes?: Record<string, Lane<A>>;
-  /** The resources that each grant also charges, such as `tenant:{lane}` or `user:{lane}:{metadata.user=batch}`. */
-  budgets?: readonly string[];
-  /** Budgets that are charged, but reject nothing. Both lists together have at most 4 entries. */
-  shadow_budgets?: readonly string[];
-  /** The price of a million units, by dimension: `"2.50"`, or in millionths 2,500,000. */
-  prices?: Record<string, Amount>;
-  /** Days for which daily usage is kept: 0 to 400. Default: 35 with prices or budgets, and otherwise 0. */
-  usage_days?: number;
-  /** Lets regional resources use this global budget, each through a copy in its region. */
-  regional_copies?: boolean;
-}
 
 /** The body of a put. Money may be currency, and `limits` may come from a plan or a template. */
 export type Definition = Partial<Resource<Amount>>;
@@ -254,27 +192,6 @@ export type Definition = Partial<Resource<Amount>>;
 export interface Template extends Omit<Definition, "plan"> {
   /** A prefix and `*`, such as `user:*`. A template without it is a plan. */
   match?: string;
-}
-
-/** The effective definition of a resource or a template. Its money is in millionths. */
-export interface DefinitionView extends Resource {
-  name: string;
-  version: number;
-  prices?: Record<string, number>;
-  /** The paths of the fields that it does not inherit, such as `limits.rpm.quota`. */
-  own?: string[];
-  /** The template above an override or a nested template. */
-  follows?: string;
-  /** Lets a put of this view tell whether it has been edited. */
-  checksum?: string;
-  /** True if `queue.max_wait_ms` is unset, so that it applies only to acquires without a timeout. */
-  uncapped_waits?: boolean;
-  warnings?: string[];
-}
-
-export interface TemplateView extends Omit<DefinitionView, "plan">, Pick<Template, "match"> {
-  /** The number of instances that exist now, and of the resources that have it as their plan. */
-  instances: number;
 }
 
 /** The options of every change of a definition. */
@@ -320,123 +237,6 @@ export type Patch<T> = {
     | null;
 };
 
-export interface Paused {
-  /** Absent if the pause lasts until `resume`. */
-  remaining_ms?: number;
-  reason?: string;
-  cause: Open<"manual" | "throttled">;
-}
-
-export interface ResourceView extends DefinitionView {
-  /** The template of which this is an instance. */
-  template?: string;
-  paused?: Paused;
-}
-
-export interface Stats {
-  queue_depth: number;
-  queue_load: number;
-  oldest_wait_ms: number | null;
-  held: number;
-  /** Present during the provider's outage: the time since its first 503 or 529. */
-  outage_ms?: number;
-  limits: Record<
-    string,
-    {
-      quota: number;
-      capacity: number;
-      used: number;
-      /** The units used in the last window. Unlike `used`, it includes what has drained from a bucket. */
-      quota_used?: number;
-      /** `quota_used` divided by the pace, or else by the quota. */
-      quota_utilization?: number;
-      /** The units that nodes have reserved for fast grants. `remaining` excludes them. */
-      reserved?: number;
-      remaining: number;
-      utilization: number;
-      /** True if the units are millionths of the currency. */
-      counts_spend?: boolean;
-      /** True for the quota of a preset without quotas, which stands for an unknown one. */
-      open?: boolean;
-      /** The units per window that an adaptive limit admits now. Present only while below the quota. */
-      pace?: number;
-      /** The reason for the pace. */
-      pace_cause?: Open<"provider_limit" | "throttled" | "starting">;
-      /** The last `limit` that a client observed. */
-      provider_limit?: number;
-      /** The units that an observed `remaining` has debited, and that `resume` would clear. */
-      debited?: number;
-      /** Present if `provider_limit` differs much from the quota. It has the command that corrects it. */
-      warning?: string;
-    }
-  >;
-  /** The number of blocks that nodes have reserved for fast grants. */
-  blocks?: number;
-  /** `fast_per_s` is the part of `granted_per_s` that was granted from blocks. */
-  throughput: { granted_per_s: number; released_per_s: number; rejected_per_s: number; fast_per_s?: number };
-  wait_ms: { p50: number; p90: number; p99: number } | null;
-  /** The configured and the busiest lanes. `granted` and `granted_load` cover the last 10 s. */
-  lanes?: Record<
-    string,
-    { weight: number; queue_depth: number; held: number; granted: number; granted_load: number }
-  >;
-  /** The usage of the ceilings and reserves of those lanes. */
-  lane_limits?: Record<string, LaneLimits>;
-  /** The number of late grants that wait to be charged again. */
-  deferred?: number;
-  /** The time until each calendar limit resets. */
-  resets_in_ms?: Record<string, number>;
-  paused?: Paused;
-  [field: string]: unknown;
-}
-
-/** The usage of a lane's ceilings and reserves, by limit name. */
-export type LaneLimits = Record<
-  "max" | "reserve",
-  Record<string, { quota: number; capacity: number; used: number; remaining: number }>
->;
-
-export interface Usage extends Pick<Stats, "limits" | "resets_in_ms"> {
-  /** Present if the request names a lane. */
-  lane?: LaneLimits;
-  /** True if the region cannot reach the global group, and has answered from its own copy of the budget. */
-  stale?: boolean;
-}
-
-/** The fullest and the paused resources of a template: its instances and its overrides. */
-export interface TemplateStats {
-  scanned: number;
-  /** The number of those that have used 80 % of a limit whose window is a day or longer. */
-  nearly_exhausted: number;
-  paused_count: number;
-  /** The time since the scan. A node reuses a scan for ten seconds. */
-  age_ms: number;
-  /** The nearly exhausted ones, and then the others that have any usage, each by `utilization`. */
-  fullest: InstanceStats[];
-  paused: InstanceStats[];
-}
-
-/** An instance or an override of a template, and the usage of its fullest limit. */
-export interface InstanceStats {
-  name: string;
-  /** True if the resource has its own definition. */
-  override?: boolean;
-  /** The name of the limit. */
-  limit: string;
-  used: number;
-  capacity: number;
-  remaining: number;
-  /** `used` divided by `capacity`. */
-  utilization: number;
-  /** True if the quota is open and has no pace yet, so that the capacity is unknown. */
-  open?: boolean;
-  /** True if the units are millionths of the currency. */
-  counts_spend?: boolean;
-  /** The time until the limit resets, if it is a fixed window. */
-  resets_in_ms?: number;
-  paused?: Paused;
-}
-
 export interface DailyUsageOptions {
   /** Selects the resources whose names start with this text. */
   prefix?: string | undefined;
@@ -447,60 +247,4 @@ export interface DailyUsageOptions {
   period?: "day" | "month" | "auto" | undefined;
   /** Returns the rows of a report that may lack usage, and logs its gaps as warnings. Default: false. */
   allowPartial?: boolean | undefined;
-}
-
-/** The leases of one resource and lane that ended on one UTC day. */
-export interface DailyUsage {
-  /** A monthly row has the first day of its month. */
-  day: string;
-  /** Such as `2026-12`. Only monthly rows have it. */
-  month?: string;
-  resource: string;
-  /** The lane's name, as `namePart` returns it. */
-  lane: string;
-  leases: number;
-  /** The leases whose usage is an estimate. Those without a report count with their load. */
-  estimated: number;
-  used: number;
-  dimensions: Record<string, number>;
-  /** Millionths of the currency. Absent without prices. */
-  spend?: number;
-  /** The part of `spend` that is estimated. Absent if that is unknown. */
-  estimated_spend?: number;
-  /** The billed units that were reported and not guessed, by dimension. `one` counts fees, and `load` a scalar load. */
-  billed?: Record<string, number>;
-  /** The dimensions that had no price of their own, so that their spend is estimated. */
-  unpriced?: string[];
-}
-
-export interface LeaseView {
-  id: string;
-  resource: string;
-  state: Open<"waiting" | "held">;
-  fencing_token?: number;
-  /** True if the lease was granted from a block. */
-  fast?: boolean;
-  charged?: Record<string, number>;
-  /** The charges by budget and limit. */
-  budgets?: Record<string, Record<string, number>>;
-  /** The shadow budgets that would have rejected the acquire. */
-  over_budget?: string[];
-  /** Millionths of the currency. Absent without prices. */
-  spend?: number;
-  expires_in_ms?: number;
-  waited_ms?: number;
-  held_ms?: number;
-  position?: number;
-  /** The grant was delivered late, and waits to be charged against the rate limits again. */
-  deferred?: boolean;
-  /** In a list: the causes of the wait, named like `violated` of an error. */
-  blocked_by?: string[];
-  retry_after_ms?: number;
-  load?: Load;
-  priority?: number;
-  /** Absent for the default lane. */
-  lane?: string;
-  /** The members of a pool in whose queues the request still waits. */
-  any_of?: string[];
-  metadata?: Record<string, string>;
 }
