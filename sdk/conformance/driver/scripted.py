@@ -3,8 +3,11 @@
     url = scripted.node({"acquire": ["503 no-quorum", "after 300: 200 held"]})
 
 This node rejects the first acquire, grants all later ones after 300 ms, and accepts every other request. A function
-of the request can replace a list or the whole script, and can `forward` the request to a real node.
-The README lists the replies.
+of the request can replace a list or the whole script, and a test may edit the script while the node runs. A batch
+gets the reply to its kind of request, unless the script has one for `acquire:batch`, for example. The README lists
+the replies.
+
+`scripted.gateway(url)` starts a node that forwards its requests to a real one.
 """
 
 from __future__ import annotations
@@ -19,9 +22,10 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address
 from typing import Any, BinaryIO
+from urllib.parse import quote, unquote
 
 from . import Json
 
@@ -34,6 +38,8 @@ class Request:
     headers: dict[str, str]
     """By lowercase name."""
     body: Json
+    port: int = 0
+    """The client's port, which identifies the connection."""
     at: float = field(default_factory=lambda: time.monotonic())
     reply: Reply | None = None
 
@@ -43,9 +49,31 @@ class Request:
         action = self.path.partition("?")[0].rpartition("/")[2]
         if action in ("healthz", "readyz"):
             return "healthz"
-        if action == "acquire" and "ratequeue-cancel" in self.headers:
-            return "cleanup"
+        if "ratequeue-cancel" in self.headers:
+            return action.replace("acquire", "cleanup")
         return "read" if self.method == "GET" else action
+
+    @property
+    def is_batch(self) -> bool:
+        return self.path.endswith(":batch")
+
+    @property
+    def items(self) -> list[Request]:
+        """The single requests that a batch stands for, or this request alone."""
+        return [self._item(body) for body in self.body["items"]] if self.is_batch else [self]
+
+    def _item(self, item: Json) -> Request:
+        body = {name: value for name, value in item.items() if name not in ("id", "key", "resource")}
+        if "id" in item:
+            return replace(self, path=f"/v1/leases/{item['id']}/release", body=body)
+        path = f"/v1/resources/{quote(item['resource'], safe='')}/acquire" if "resource" in item else "/v1/acquire"
+        return replace(self, path=path, headers={**self.headers, "idempotency-key": item["key"]}, body=body)
+
+    @property
+    def resource(self) -> str | None:
+        """The resource in the path, or that of a batch's first item."""
+        path = self.items[0].path.partition("?")[0]
+        return unquote(path.split("/")[3]) if path.startswith("/v1/resources/") else None
 
     @property
     def key(self) -> str | None:
@@ -56,9 +84,9 @@ class Request:
         """The parts that all attempts of an acquire share: the key, and the body without `hold_ms`."""
         return self.key, json.dumps({**self.body, "hold_ms": None}, sort_keys=True)
 
-    def forward(self, url: str) -> Response:
-        """Returns the response of a real node."""
-        with closing(http.client.HTTPConnection(url.removeprefix("http://"))) as connection:
+    def forward(self, url: str, timeout: float | None = None) -> Response:
+        """Returns the response of a real node. Raises `TimeoutError` if that takes more than `timeout` seconds."""
+        with closing(http.client.HTTPConnection(url.removeprefix("http://"), timeout=timeout)) as connection:
             headers = {name: value for name, value in self.headers.items() if name not in ("host", "content-length")}
             connection.request(self.method, self.path, None if self.method == "GET" else json.dumps(self.body), headers)
             response = connection.getresponse()
@@ -107,6 +135,29 @@ def problem(status: int, code: str, **fields: Any) -> Response:
     return Response(status, {**body, **fields})
 
 
+def always(reply: Reply) -> dict[str, list[Reply]]:
+    """Returns a script with the same reply to every kind of request."""
+    return {kind: [reply] for kind in ("acquire", "extend", *_HEALTHY)}
+
+
+class Gateway:
+    """A scripted node in front of a real one. A test may replace its functions at any time."""
+
+    def __init__(self, scripted: Scripted, target: str) -> None:
+        self.intercept: Callable[[Request], Reply | None] = lambda _: None
+        """Returns the reply to a request, or None to forward the request."""
+        self.rewrite: Callable[[Any], Any] = lambda body: body
+        """Edits the JSON of the real node's responses."""
+        self._target = target
+        self.url = scripted.node(self._respond)
+
+    def _respond(self, request: Request) -> Reply:
+        if reply := self.intercept(request):
+            return reply
+        response = request.forward(self._target)
+        return replace(response, body=response.body and self.rewrite(response.body))
+
+
 class Scripted:
     """The scripted nodes of one test."""
 
@@ -118,6 +169,7 @@ class Scripted:
         self._lease_ids: dict[str, str] = {}
         self._sockets: list[socket.socket] = []
         self._closed = threading.Event()
+        self._lock = threading.Lock()
 
     def node(self, script: Script, name: str = "") -> str:
         """Starts a node, and returns its URL. Nodes are named `a`, `b` and so on."""
@@ -126,6 +178,9 @@ class Scripted:
         listener.listen(1024)
         threading.Thread(target=self._accept, args=(listener, name, script), daemon=True).start()
         return url
+
+    def gateway(self, target: str) -> Gateway:
+        return Gateway(self, target)
 
     def down(self) -> str:
         """Returns the URL of a port that refuses connections."""
@@ -136,11 +191,22 @@ class Scripted:
     def received(self, kind: str) -> list[Request]:
         return [request for request in self.requests if request.kind == kind]
 
+    def bodies(self, kind: str) -> list[Json]:
+        return [request.body for request in self.received(kind)]
+
+    def items(self, kind: str) -> list[Request]:
+        """Returns the single requests of a kind, including those in batches."""
+        return [item for request in self.requests if _single_kind(request) == kind for item in request.items]
+
+    def keys(self, kind: str) -> set[str | None]:
+        return {item.key for item in self.items(kind)}
+
     def lease_id(self, request: Request) -> str:
         """Returns the lease in a request's path, or that of its key: `g.1` for the first key, then `g.2`."""
         if request.path.startswith("/v1/leases/"):
             return request.path.split("/")[3]
-        return self._lease_ids.setdefault(request.key, f"g.{len(self._lease_ids) + 1}") if request.key else ""
+        with self._lock:
+            return self._lease_ids.setdefault(request.key, f"g.{len(self._lease_ids) + 1}") if request.key else ""
 
     def await_quiet(self, seconds: float = 0.5) -> None:
         """Waits until no request has arrived for some time."""
@@ -166,18 +232,23 @@ class Scripted:
 
     def _serve(self, connection: socket.socket, name: str, script: Script) -> None:
         with connection, connection.makefile("rb") as stream, suppress(OSError):
-            while (request := _read(name, stream)) and not self._closed.is_set():
+            port = connection.getpeername()[1]
+            while (request := _read(name, port, stream)) and not self._closed.is_set():
                 self.requests.append(request)
                 request.reply = self.choose(script, request)
                 if not self._play(request.reply, request, connection):
                     return
 
     def choose(self, script: Script, request: Request) -> Reply:
-        replies = script if callable(script) else script.get(request.kind, [_HEALTHY.get(request.kind, "200 held")])
+        if callable(script):
+            return script(request)
+        kind = request.kind if request.kind in script else _single_kind(request)
+        replies = script.get(kind, [_HEALTHY.get(kind, "200 held")])
         if callable(replies):
             return replies(request)
-        earlier = itertools.takewhile(lambda each: each is not request, self.received(request.kind))
-        return replies[min(sum(each.node == request.node for each in earlier), len(replies) - 1)]
+        earlier = itertools.takewhile(lambda each: each is not request, self.requests)
+        alike = (each for each in earlier if each.node == request.node and kind in (each.kind, _single_kind(each)))
+        return replies[len(list(itertools.islice(alike, len(replies) - 1)))]
 
     def _play(self, reply: Reply, request: Request, connection: socket.socket) -> bool:
         """Returns true if the connection stays open."""
@@ -206,8 +277,13 @@ class Scripted:
             return Response(429, problem(429, "too-many-requests", retry_after_ms=1000).body, {"connection": "close"})
 
         status, word = int(reply[:3]), reply[4:]
+        if request.is_batch and (word in ("held", "waiting", "released") or status == 410):
+            items = [{**self.response(reply, item).body, "status": status} for item in request.items]
+            return Response(200, {"items": items})
+
+        lease = {"id": self.lease_id(request), "resource": request.resource or "r", "state": word, "log_index": 3}
         # A client must ignore a field that it does not know.
-        lease = {"id": self.lease_id(request), "resource": "r", "state": word, "log_index": 3, "added_later": True}
+        lease["added_later"] = True
         bodies = {
             "held": {**lease, "fencing_token": 7, "charged": {}, "expires_in_ms": self.ttl_ms, "waited_ms": 0},
             "waiting": {**lease, "position": 1, "load_ahead": 0, "retry_after_ms": 50},
@@ -221,7 +297,11 @@ class Scripted:
         return Response(status, bodies.get(word, problem(status, word).body), {"location": "/elsewhere"})
 
 
-def _read(node: str, stream: BinaryIO) -> Request | None:
+def _single_kind(request: Request) -> str:
+    return request.kind.removesuffix(":batch")
+
+
+def _read(node: str, port: int, stream: BinaryIO) -> Request | None:
     """Reads a request. Returns None if the connection ends before it does."""
     words = stream.readline().decode().split()
     if len(words) != 3:
@@ -229,4 +309,6 @@ def _read(node: str, stream: BinaryIO) -> Request | None:
     headers = {name.lower(): value for name, value in http.client.parse_headers(stream).items()}
     length = int(headers.get("content-length", 0))
     content = stream.read(length)
-    return Request(node, words[0], words[1], headers, json.loads(content or "{}")) if len(content) == length else None
+    if len(content) < length:
+        return None
+    return Request(node, words[0], words[1], headers, json.loads(content or "{}"), port)

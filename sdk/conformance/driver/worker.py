@@ -8,6 +8,7 @@ Both directions are lines of JSON. Commands run concurrently, and names are spel
 A reply has a `result` or an `error`. `on` is the id of the command that has created a client, a lease, an HTTP client
 or a response. A worker also writes `{"warning": text}` for each warning of its client, and
 `{"callback": number, "args": [...]}` for each call of a `Callback`. client.py and limited.py show each command.
+A line may also be a list of commands, which start at the same time.
 """
 
 from __future__ import annotations
@@ -15,11 +16,13 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Mapping
-from concurrent.futures import Future
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from concurrent.futures import Future, as_completed
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Generic, TypeVar
@@ -61,6 +64,8 @@ class Callback:
     returns: Any = None
     raises: bool = False
     calls: list[list[Any]] = field(default_factory=list)
+    prices: Mapping[str, int] | None = None
+    """Makes it a `cost` function with these prices, in millionths for a unit."""
 
 
 @dataclass
@@ -90,6 +95,12 @@ class Pending(Generic[_T]):
         self.worker.run("cancel", on=self.id)
 
 
+def as_done(commands: Iterable[Pending[_T]]) -> Iterator[Pending[_T]]:
+    """Yields each command when it has ended."""
+    by_reply = {command._reply: command for command in commands}
+    return (by_reply[reply] for reply in as_completed(by_reply, DEADLINE_S))
+
+
 class Worker:
     def __init__(self, name: str, variables: Mapping[str, str]) -> None:
         self.name = name
@@ -98,6 +109,7 @@ class Worker:
         self._replies: dict[int, Future[Json]] = {}
         self._callbacks: list[Callback] = []
         self._lock = threading.Lock()
+        self._group: list[Json] | None = None
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("RATEQUEUE_")}
         self.process = subprocess.Popen(
             _COMMANDS[name], stdin=subprocess.PIPE, stdout=subprocess.PIPE, env={**inherited, **variables}
@@ -107,16 +119,55 @@ class Worker:
 
     def start(self, op: str, convert: Callable[[int, Any], _T], /, **fields: Any) -> Pending[_T]:
         """Sends a command. `convert` receives its id and its result."""
-        assert self.process.stdin
         with self._lock:
             id_ = next(self._ids)
             reply = self._replies[id_] = Future()
-            self.process.stdin.write(json.dumps({"id": id_, "op": op, **fields}, default=self._encode).encode() + b"\n")
-            self.process.stdin.flush()
+            (self._write if self._group is None else self._group.append)({"id": id_, "op": op, **fields})
         return Pending(self, id_, reply, convert)
+
+    @contextmanager
+    def simultaneously(self) -> Iterator[None]:
+        """Starts all commands of the block at its end, in one turn of the worker's event loop."""
+        group = self._group = []
+        try:
+            yield
+        finally:
+            self._group = None
+        with self._lock:
+            self._write(group)
+
+    def _write(self, message: Json | list[Json]) -> None:
+        assert self.process.stdin
+        self.process.stdin.write(json.dumps(message, default=self._encode).encode() + b"\n")
+        self.process.stdin.flush()
 
     def run(self, op: str, /, **fields: Any) -> Any:
         return self.start(op, lambda _, result: result, **fields).result()
+
+    @contextmanager
+    def together(self) -> Iterator[None]:
+        """Sends the commands that start in this block at once, so that an event loop runs them in one iteration."""
+        assert self.process.stdin
+        self._is_collecting = True
+        try:
+            yield
+        finally:
+            self._is_collecting = False
+            self.process.stdin.flush()
+
+    def set_variables(self, **variables: str) -> None:
+        """Sets environment variables for the clients that are created from now on, until the reset."""
+        self.run("setenv", variables=variables)
+
+    @contextmanager
+    def suspended(self) -> Iterator[None]:
+        """Freezes the process during the block, with its connections open."""
+        self.process.send_signal(signal.SIGSTOP)
+        os.waitpid(self.process.pid, os.WUNTRACED)
+        try:
+            yield
+        finally:
+            self.process.send_signal(signal.SIGCONT)
 
     def reset(self) -> None:
         """Closes all that the worker holds, and restores the state of a new process."""
@@ -138,7 +189,8 @@ class Worker:
     def _encode(self, value: object) -> Json:
         assert isinstance(value, Callback), f"{value!r} is not JSON"
         self._callbacks.append(value)
-        return {"callback": len(self._callbacks) - 1, "returns": value.returns, "raises": value.raises}
+        behavior = {"returns": value.returns, "raises": value.raises, "prices": value.prices}
+        return {"callback": len(self._callbacks) - 1, **behavior}
 
     def _read(self) -> None:
         assert self.process.stdout

@@ -7,6 +7,7 @@ import itertools
 import signal
 import tempfile
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Callable, cast
 
@@ -16,6 +17,7 @@ import provider
 import pytest
 from budgets import PricedSetup
 from cluster import Cluster
+from driver.scripted import Scripted
 from nodes import AuthNode, TlsNode, with_auth, with_tls
 from setups import NewSetup, Setup
 
@@ -111,6 +113,12 @@ def setup(mock: str, client: ratequeue.Client) -> NewSetup:
 @pytest.fixture
 def priced(mock: str, client: ratequeue.Client) -> Callable[..., PricedSetup]:
     return lambda **settings: PricedSetup(mock, client, **settings)
+
+
+@pytest.fixture
+def scripted() -> Iterator[Scripted]:
+    with closing(Scripted()) as nodes:
+        yield nodes
 
 
 @pytest.fixture

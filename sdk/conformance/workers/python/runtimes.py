@@ -32,10 +32,16 @@ async def items(iterator: Any) -> AsyncIterator[Any]:
             yield item
 
 
+def _parse(line: str | bytes) -> list[Json]:
+    message = json.loads(line)
+    return message if isinstance(message, list) else [message]
+
+
 def _read_commands() -> Iterator[Json]:
     # At the exit, a daemon thread must not hold the lock of `sys.stdin`.
     with os.fdopen(os.dup(0)) as lines:
-        yield from map(json.loads, lines)
+        for line in lines:
+            yield from _parse(line)
 
 
 class Runtime:
@@ -102,9 +108,9 @@ class Asyncio(Runtime):
         lines = asyncio.StreamReader(limit=2**28)
         await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
         async for line in lines:
-            command = json.loads(line)
-            task = self._tasks[command["id"]] = asyncio.create_task(run(command), context=self.context_of(command))
-            task.add_done_callback(lambda _, id_=command["id"]: self._tasks.pop(id_))  # type: ignore[misc]
+            for command in _parse(line):
+                task = self._tasks[command["id"]] = asyncio.create_task(run(command), context=self.context_of(command))
+                task.add_done_callback(lambda _, id_=command["id"]: self._tasks.pop(id_))  # type: ignore[misc]
 
     def cancel(self, id_: int) -> None:
         if task := self._tasks.get(id_):

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ratequeue_api::client::{Acquisition, Client, ClientError, Held, Report};
+use ratequeue_api::client::{
+    Acquisition, Client, ClientError, EventMessage, EventsRequest, Held, Report,
+};
 use ratequeue_api::{Lease, Secret};
 use serde_json::{Value, from_value, json};
 use tokio::sync::Notify;
@@ -37,9 +39,11 @@ impl Objects {
             "acquire" => return self.acquire(id, on, command).await,
             "read" => return Ok(lease_fields(&self.leases.lock()[&on].0)),
             "leave" => {
-                let (held, report) = self.leases.lock().remove(&on).unwrap();
-                // As at the end of a package's block, the lease may have ended already.
-                let _ = held.release_with(&report).await;
+                let lease = self.leases.lock().remove(&on);
+                if let Some((held, report)) = lease {
+                    // As at the end of a package's block, the lease may have ended already.
+                    let _ = held.release_with(&report).await;
+                }
             }
             "call" => return self.call(on, command).await,
             "cancel" => self.cancellation(on).notify_one(),
@@ -77,25 +81,79 @@ impl Objects {
     }
 
     async fn call(&self, on: u64, command: &Value) -> Reply {
-        let argument = &command["args"][0];
-        match command["method"].as_str().unwrap() {
-            "close" | "flush" => self.client(on).flush().await,
-            "release_with" => {
-                let (client, lease) = (self.client(on), argument.as_str().unwrap());
-                client.release_with(lease, &Report::default()).await.map_err(failure)?;
-            }
-            "report" => {
-                let used = from_value(argument.clone()).unwrap();
-                self.leases.lock().get_mut(&on).unwrap().1 = Report::default().used(used);
-            }
-            "check" if self.leases.lock()[&on].0.is_lost() => {
+        let (method, argument) = (command["method"].as_str().unwrap(), &command["args"][0]);
+        let client = self.clients.lock().get(&on).cloned();
+        match client {
+            Some(client) => call_client(&client, method, argument).await.map_err(failure),
+            None => self.call_lease(on, method, argument, &command["options"]).await,
+        }
+    }
+
+    async fn call_lease(&self, id: u64, method: &str, argument: &Value, options: &Value) -> Reply {
+        let (held, mut report) = self.leases.lock().remove(&id).unwrap();
+        match method {
+            "check" if held.is_lost() => {
+                self.leases.lock().insert(id, (held, report));
                 return Err(json!({"kind": "LeaseLost", "message": ""}));
             }
             "check" => {}
+            "report" => report = report.used(from_value(argument.clone()).unwrap()),
+            "extend" => drop(held.report(&Report::default()).await.map_err(failure)?),
+            "release" => {
+                let released = held.release_with(&with_feedback(report, options)).await;
+                return released.map(|_| Value::Null).map_err(failure);
+            }
+            "release_in_background" => {
+                held.release_in_background(report);
+                return Ok(Value::Null);
+            }
             method => panic!("unknown method {method}"),
         }
+        self.leases.lock().insert(id, (held, report));
         Ok(Value::Null)
     }
+}
+
+async fn call_client(
+    client: &Client,
+    method: &str,
+    argument: &Value,
+) -> Result<Value, ClientError> {
+    let name = argument.as_str().unwrap_or_default();
+    match method {
+        "flush" => client.flush().await,
+        "close" => {
+            client.flush().await;
+            client.cancel_releases().await;
+        }
+        "cancel_releases" => client.cancel_releases().await,
+        "release_with" => drop(client.release_with(name, &Report::default()).await?),
+        "resources.get" => return Ok(json!(client.resource(name).await?)),
+        "events" => return read_events(client, argument.as_u64().unwrap()).await,
+        method => panic!("unknown method {method}"),
+    }
+    Ok(Value::Null)
+}
+
+/// Returns the first events of a stream.
+async fn read_events(client: &Client, count: u64) -> Result<Value, ClientError> {
+    let (mut reader, mut events) = (client.events(&EventsRequest::default()), Vec::new());
+    for _ in 0..count {
+        match reader.next().await? {
+            EventMessage::Event(event) => events.push(event),
+            message => panic!("{message:?} is no event"),
+        }
+    }
+    Ok(json!(events))
+}
+
+fn with_feedback(mut report: Report, options: &Value) -> Report {
+    report.outcome = from_value(options["outcome"].clone()).unwrap();
+    report.retry_after_ms = options["retry_after_ms"].as_u64();
+    for (limit, observation) in options["observed"].as_object().into_iter().flatten() {
+        report = report.observed(limit, observation["remaining"].as_u64().unwrap());
+    }
+    report
 }
 
 fn connect(options: &Value) -> Result<Client, ClientError> {

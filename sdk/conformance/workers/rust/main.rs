@@ -7,6 +7,7 @@ mod messages;
 
 use std::sync::Arc;
 
+use futures::future::join_all;
 use serde_json::{Value, json};
 
 fn main() {
@@ -20,13 +21,20 @@ fn main() {
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let objects = Arc::new(commands::Objects::default());
     for line in std::io::stdin().lines() {
-        let command: Value = serde_json::from_str(&line.unwrap()).unwrap();
+        let commands = match serde_json::from_str(&line.unwrap()).unwrap() {
+            Value::Array(commands) => commands,
+            command => vec![command],
+        };
         let objects = Arc::clone(&objects);
         runtime.spawn(async move {
-            messages::emit(&match objects.run(&command).await {
-                Ok(result) => json!({"id": command["id"], "result": result}),
-                Err(error) => json!({"id": command["id"], "error": error}),
-            });
+            join_all(commands.iter().map(|command| reply(&objects, command))).await;
         });
     }
+}
+
+async fn reply(objects: &commands::Objects, command: &Value) {
+    messages::emit(&match objects.run(command).await {
+        Ok(result) => json!({"id": command["id"], "result": result}),
+        Err(error) => json!({"id": command["id"], "error": error}),
+    });
 }
