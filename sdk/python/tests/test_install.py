@@ -226,6 +226,14 @@ def test_a_pool_takes_no_second_lease(setup):
         assert chat(pool, False).usage
 
 
+def test_a_wrapped_pool_takes_one_lease(setup):
+    s = setup()
+    s.client.resources.patch(s.name, SLOT)
+    with ratequeue.wrap_pool({s.name: SDKS["openai"].make(s.url)}, client=s.client) as pool:
+        assert chat(s.wrap(pool, timeout=0), False).usage
+    assert s.charged()["requests"] == 1
+
+
 def test_the_same_name_in_another_cluster_is_another_resource(setup, own_node):
     s = setup()
     with ratequeue.Client(own_node.url) as other, s.install():

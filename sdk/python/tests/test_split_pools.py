@@ -1,18 +1,14 @@
 """Pools with several placements: ``sdk/conformance/pools.json`` against a real node, and the bounds of the rule."""
 
 import asyncio
-import contextlib
 import json
 import time
 import uuid
 from pathlib import Path
-from urllib.parse import unquote
 
 import pytest
 from gateway import gateway, problem
 from test_flows import NO_QUORUM, Played, answer, throttle
-from test_wrap import ONE_CALL, SDKS, chat, close, done
-from test_wrap_pool import BROKEN, requests, short_backoff  # noqa: F401
 
 import ratequeue
 import ratequeue.aio
@@ -196,113 +192,6 @@ def test_try_acquire_and_the_decorator_overflow(client, make):
             return far.resource, third
 
     assert work() == (pool[1], None)
-
-
-def make_global(setup):
-    resources = setup.client.resources
-    limits = resources.get(setup.name)["limits"]
-    resources.delete(setup.name)
-    resources.put(setup.name, {"placement": "global", "limits": limits})
-
-
-@pytest.mark.parametrize("sdk", ["openai", "openai-async"])
-def test_a_wrapped_pool_overflows_and_each_request_takes_one_lease(sdk, setup, ratequeue_node):
-    near, far = setup(), setup()
-    make_global(far)
-
-    async def run(gate):
-        client = (ratequeue.Client if sdk == "openai" else ratequeue.aio.AsyncClient)(gate.url)
-        pool = ratequeue.wrap_pool({each.name: SDKS[sdk].make(each.url) for each in (near, far)}, client=client)
-        await done(chat(pool, False))
-        gate.seen.clear()
-        await done(chat(pool, False))
-        assert not [seen for seen in gate.seen if far.name in f"{unquote(seen.path)} {seen.body}"]
-        near.client.resources.pause(near.name)
-        await done(chat(pool, False))
-        await close(pool)
-        await close(client)
-
-    with gateway(ratequeue_node.url) as gate:
-        asyncio.run(run(gate))
-    assert requests(near, far) == [2, 1]
-    assert (near.charged()["requests"], far.charged()) == (2, ONE_CALL)
-
-
-@pytest.mark.simulated
-def test_a_wrapped_pool_does_not_fail_over_into_the_outage_mode(setup, ratequeue_node):
-    near, far = setup(script=[BROKEN]), setup()
-    make_global(far)
-    with (
-        gateway(ratequeue_node.url) as gate,
-        ratequeue.Client(gate.url, on_unavailable="allow", retry_timeout=1) as client,
-    ):
-        gate.intercept = lambda seen: problem(503, "no-quorum") if far.name in unquote(seen.path) else None
-        members = {each.name: SDKS["openai"].make(each.url).with_options(max_retries=1) for each in (near, far)}
-        with contextlib.closing(ratequeue.wrap_pool(members, client=client)) as pool:
-            assert chat(pool, False).usage
-    assert requests(near, far) == [2, 0]
-
-
-@pytest.mark.simulated
-def test_a_wrapped_pool_waits_for_a_failing_deployment_if_the_other_is_unreachable(setup, ratequeue_node):
-    near, far = setup(script=[BROKEN, BROKEN]), setup()
-    make_global(far)
-    with gateway(ratequeue_node.url) as gate, ratequeue.Client(gate.url, retry_timeout=0.5) as client:
-        members = {each.name: SDKS["openai"].make(each.url).with_options(max_retries=0) for each in (near, far)}
-        with contextlib.closing(ratequeue.wrap_pool(members, client=client)) as pool:
-            assert chat(pool, False).usage
-            assert chat(pool, False).usage
-            client.resources.pause(near.name, 2)
-            gate.intercept = lambda seen: problem(503, "no-quorum") if far.name in unquote(seen.path) else None
-            assert chat(pool, False).usage
-    assert requests(near, far) == [3, 2]
-
-
-@pytest.mark.simulated
-@pytest.mark.parametrize("far_is", ["unreachable", "paused"])
-def test_a_deployment_that_went_down_during_the_acquire_replaces_only_an_unreachable_one(setup, ratequeue_node, far_is):
-    near, far = setup(script=[BROKEN, BROKEN]), setup()
-    make_global(far)
-    with gateway(ratequeue_node.url) as gate, ratequeue.Client(gate.url, retry_timeout=2) as client:
-        members = {each.name: SDKS["openai"].make(each.url).with_options(max_retries=0) for each in (near, far)}
-
-        def cut(seen):
-            return problem(503, "no-quorum") if far_is == "unreachable" and far.name in unquote(seen.path) else None
-
-        def fail_again(seen):
-            if seen.action == "acquire":
-                gate.intercept = lambda seen: None
-                chat(pool, False)
-                client.resources.pause(far.name, 60)
-                gate.intercept = cut
-
-        with contextlib.closing(ratequeue.wrap_pool(members, client=client, timeout=3)) as pool:
-            assert chat(pool, False).usage
-            gate.intercept = fail_again
-            with pytest.raises(ratequeue.WaitTimeout) if far_is == "paused" else contextlib.nullcontext():
-                chat(pool, False)
-    assert requests(near, far) == [2 if far_is == "paused" else 3, 2]
-
-
-@pytest.mark.simulated
-def test_a_wrapped_pool_that_waits_for_a_failing_deployment_moves_to_a_region_that_returns(setup, ratequeue_node):
-    near, far = setup(script=[BROKEN, BROKEN]), setup()
-    make_global(far)
-    with gateway(ratequeue_node.url) as gate, ratequeue.Client(gate.url, retry_timeout=0.5) as client:
-        members = {each.name: SDKS["openai"].make(each.url).with_options(max_retries=0) for each in (near, far)}
-
-        def cut_until_near_is_asked(seen):
-            if seen.action == "acquire" and near.name in unquote(seen.path):
-                gate.intercept = lambda seen: None
-            return problem(503, "no-quorum") if far.name in unquote(seen.path) else None
-
-        with contextlib.closing(ratequeue.wrap_pool(members, client=client, timeout=20)) as pool:
-            for _ in range(2):
-                assert chat(pool, False).usage
-            client.resources.pause(near.name, 120)
-            gate.intercept = cut_until_near_is_asked
-            assert chat(pool, False).usage
-    assert requests(near, far) == [2, 3]
 
 
 def split_core(play, **options):

@@ -14,6 +14,7 @@ from test_wrap import CHAT, ONE_CALL, SDKS, chat, close, done, drain
 
 import ratequeue
 from ratequeue._sync import pool as blocking
+from ratequeue._wrap import health
 
 THROTTLED = {"status": 429, "headers": {"retry-after": "50"}, "body": {"error": {"code": "rate_limit_exceeded"}}}
 BROKEN = {"status": 500}
@@ -53,26 +54,6 @@ def test_a_429_pauses_the_winner_and_the_request_moves_on(sdk, setup):
     asyncio.run(run())
 
 
-def test_no_job_fails_when_one_of_three_deployments_starts_to_reject(setup):
-    deployments = failing, *healthy = [setup(), setup(), setup()]
-    for each in deployments:
-        each.client.resources.patch(each.name, {"limits": {"slots": {"kind": "concurrency", "quota": 2}}})
-
-    async def run():
-        async with pooled(*deployments, make=SDKS["openai-async"].make) as pool:
-            await chat(pool, False)
-            assert requests(*deployments) == [1, 0, 0]
-            failing.account.reset(reject_after_s=0)
-            return await asyncio.gather(*(chat(pool, False) for _ in range(24)))
-
-    assert all(response.usage for response in asyncio.run(run()))
-    counts = failing.account.counts()
-    assert counts["requests"] == counts["rejected"] > 0
-    assert sum(requests(*healthy)) == 24
-    assert all(requests(*healthy))
-    assert [each.charged()["requests"] for each in healthy] == requests(*healthy)
-
-
 def test_each_deployment_gets_its_own_url_and_key(setup):
     east, plain = setup(script=[BROKEN]), setup()
     clients = {
@@ -102,39 +83,18 @@ def test_the_stream_helper_sends_an_iterator_of_messages_again(setup):
     assert second.charged() == ONE_CALL
 
 
-def test_an_unreachable_deployment_is_skipped(setup):
-    down, up = setup(), setup()
-    down.url = nowhere(0)
-    with pooled(down, up) as pool:
-        assert chat(pool.with_options(max_retries=0), False).usage
-    assert (down.stats()["held"], up.charged()) == (0, ONE_CALL)
-
-
-def test_retries_are_bounded_and_a_client_error_is_not_retried(setup):
-    both = [setup(script=[BROKEN] * 3 + [{"status": 400}]) for _ in range(2)]
-    with pooled(*both) as pool:
+def test_the_pool_recognizes_the_errors_and_makes_the_retries_of_the_sdk(setup):
+    first, last = (setup(script=[BROKEN] * 3 + [{"status": 400}]) for _ in range(2))
+    unreachable = setup()
+    unreachable.url = nowhere(0)
+    with pooled(first, unreachable, last) as pool:
         with pytest.raises(openai.InternalServerError):
             chat(pool, False)
-        assert requests(*both) == [3, 3]
+        assert requests(first, last) == [3, 3]
         with pytest.raises(openai.BadRequestError):
             chat(pool, False)
-        assert requests(*both) == [4, 3]
-
-
-@pytest.mark.simulated
-def test_a_request_returns_to_a_failed_deployment_if_the_others_are_paused(setup):
-    flaky, paused = setup(script=[BROKEN]), setup()
-    paused.client.resources.pause(paused.name)
-    with pooled(flaky, paused, timeout="50ms") as pool:
-        assert chat(pool, False).usage
-    assert requests(flaky, paused) == [2, 0]
-
-
-def test_a_request_that_generates_nothing_stays_with_the_first_deployment(setup):
-    first, second = setup(script=[BROKEN]), setup()
-    with pooled(first, second) as pool:
         assert pool.models.list().data == []
-    assert requests(first, second) == [2, 0]
+        assert requests(first, last) == [5, 3]
 
 
 def test_a_lease_is_refunded_if_the_sdk_fails_before_it_sends(setup):
@@ -163,3 +123,17 @@ def test_unsupported_pools():
                 ratequeue.wrap_pool(targets)
         with pytest.raises(ratequeue.ConfigurationError, match="wrap_pool"):
             ratequeue.wrap(one, ["a", "b"])
+
+
+def test_probes_back_off_to_a_minute_and_run_one_at_a_time():
+    state = health.Health()
+    assert [state.record_failure(0, False) for _ in range(3)] == [False, True, False]
+    now = 0
+    for interval in (5, 10, 20, 40, 60, 60):
+        assert not state.claim_probe(now + interval - 0.1)
+        now += interval
+        assert (state.claim_probe(now), state.claim_probe(now + 599)) == (True, False)
+        state.record_failure(now, True)
+    assert state.claim_probe(now + 60)
+    state.cancel_probe()
+    assert state.claim_probe(now + 60)

@@ -160,3 +160,17 @@ test("a pool needs members that differ in their URL or their headers", async (t)
   for (const b of [key("other"), { baseURL: `${baseURL}?tier=2` }, { baseURL: `${baseURL}/deployments/d` }])
     assert.equal(await outcome(pool({}, b)(NOWHERE + CHAT, request)), "200");
 });
+
+test("a pool fails over with a Request object, and rejects a URL of no deployment", async (t) => {
+  const { rq } = await setUp(t, "requests");
+  const fetch: Fetch = async (input, init) => {
+    const request = new Request(input, init);
+    if (request.url.startsWith(`${NOWHERE}/down`)) throw new TypeError("fetch failed");
+    return Response.json([request.url, await request.text()]);
+  };
+  const [down, up] = [{ baseURL: `${NOWHERE}/down` }, { baseURL: `${NOWHERE}/up` }];
+  const send = rq.fetch({ "requests/down": down, "requests/up": up }, { fetch });
+  const response = await send(new Request(down.baseURL + CHAT, post()));
+  assert.deepEqual(await response.json(), [up.baseURL + CHAT, post().body]);
+  assert.match(await outcome(send(`${NOWHERE}/v1/models`)), /^400 .*not below/);
+});

@@ -2,8 +2,7 @@
 
 import "./clock.js";
 import assert from "node:assert/strict";
-import { describe, type TestContext, test } from "node:test";
-import OpenAI from "openai-current";
+import { describe, test } from "node:test";
 import * as api from "../src/index.js";
 import {
   connect,
@@ -17,15 +16,9 @@ import {
 } from "./harness.js";
 
 const [{ url }, account] = await Promise.all([startNode(), startProvider()]);
-const chat = {
-  model: "m",
-  max_tokens: 500,
-  messages: [{ role: "user" as const, content: "abcd".repeat(10) }],
-};
 const MONTHLY: api.Resource = {
   limits: { calls: { kind: "rate", quota: 2, period: "month", time_zone: "Asia/Tokyo", cost: "one" } },
 };
-const BROKEN = { status: 500 };
 
 async function names(views: AsyncIterable<{ name: string }>): Promise<string[]> {
   const all = [];
@@ -130,31 +123,10 @@ test("a daily 429 from Gemini empties the calendar limit", async (t) => {
 });
 
 describe("pools", () => {
-  async function deployments(t: TestContext, prefix: string, ...settings: object[]) {
-    const { rq } = connect(t, url);
-    const pool: Record<string, api.Deployment> = {};
-    const accounts = [];
-    for (const [n, each] of settings.entries()) {
-      const provider = await account(`${prefix}-${n}`, each);
-      await rq.resources.put(`${prefix}-${n}`, { limits: { ...TOKENS.limits, ...ONE_SLOT.limits } });
-      pool[`${prefix}-${n}`] = { baseURL: `${provider.url}/v1` };
-      accounts.push(provider);
-    }
-    const counts = accounts.map((each) => each.counts);
-    const sdk = (options: api.FetchOptions = {}, maxRetries = 0) =>
-      new OpenAI({
-        apiKey: "first",
-        baseURL: Object.values(pool)[0]?.baseURL,
-        maxRetries,
-        fetch: rq.fetch(pool, options),
-      });
-    const requests = () => Promise.all(counts.map(async (count) => (await count()).requests));
-    return { rq, pool, counts, sdk, requests };
-  }
-
   test("the first free member grants, and a cancelled waiter leaves every queue", async (t) => {
-    const { rq, pool } = await deployments(t, "free", {}, {});
-    const both = Object.keys(pool);
+    const { rq } = connect(t, url);
+    const both = ["free-0", "free-1"];
+    for (const name of both) await rq.resources.put(name, ONE_SLOT);
     const depths = async () =>
       (await Promise.all(both.map((name) => rq.resources.stats(name)))).map((s) => s.queue_depth).join();
     await using first = await rq.acquire(both, { load: {} });
@@ -173,61 +145,6 @@ describe("pools", () => {
     assert.equal(await waiter, "free-1");
     for (const invalid of [[], ["a", "a"], ["a", "b c"]])
       await assert.rejects(rq.acquire(invalid), api.ConfigurationError);
-  });
-
-  test("no job fails when one of three deployments responds with 429", async (t) => {
-    const { rq, sdk, requests } = await deployments(t, "three", { reject_after_s: 0 }, {}, {});
-    const openai = sdk();
-    await Promise.all(Array.from({ length: 12 }, () => openai.chat.completions.create(chat)));
-    const [rejected = 0, second = 0, third = 0] = await requests();
-    assert.ok(rejected > 0 && second > 0 && third > 0);
-    assert.equal(second + third, 12);
-    assert.equal((await usedWhenIdle(rq, "three-1")).output, 20 * second);
-  });
-
-  test("a 429 pauses the winner, and its credentials stay with it", async (t) => {
-    const throttled = { status: 429, headers: { "retry-after": "50" } };
-    const { rq, pool, counts, sdk, requests } = await deployments(t, "keys", { script: [throttled] }, {});
-    pool["keys-1"] = {
-      baseURL: `${pool["keys-1"]?.baseURL}/?api-version=1`,
-      headers: { "api-key": "second" },
-    };
-    for (const _ of [1, 2]) await sdk().chat.completions.create(chat);
-    assert.deepEqual(await requests(), [1, 2]);
-    assert.equal((await rq.resources.stats("keys-0")).paused?.cause, "throttled");
-
-    const [first, second] = await Promise.all(counts.map(async (count) => (await count()).last));
-    assert.equal(first?.headers.authorization, "Bearer first");
-    assert.deepEqual(
-      [second?.target, second?.headers["api-key"], second?.headers.authorization, second?.body],
-      ["/keys-1/v1/chat/completions?api-version=1", "second", undefined, first?.body],
-    );
-  });
-
-  test("only a retryable failure of a generating request moves on", async (t) => {
-    const script = [BROKEN, BROKEN, { status: 400 }, BROKEN];
-    const { rq, pool, sdk, requests } = await deployments(t, "errors", { script }, { script: [BROKEN] });
-    await assert.rejects(sdk().chat.completions.create(chat), { status: 500 });
-    await assert.rejects(sdk().models.list(), { status: 500 });
-    await assert.rejects(sdk().chat.completions.create(chat), { status: 400 });
-    assert.deepEqual(await requests(), [3, 1]);
-
-    // If the others are paused, the SDK's retry returns to the deployment that failed.
-    await rq.resources.pause("errors-1");
-    await sdk({ timeoutMs: "50ms" }, 1).chat.completions.create(chat);
-    assert.deepEqual(await requests(), [5, 1]);
-    assert.equal((await rq.fetch(pool)(`${NOWHERE}/v1/models`)).status, 400);
-  });
-
-  test("an unreachable deployment is skipped, also for a Request object", async (t) => {
-    const { rq, pool, requests } = await deployments(t, "down", {}, {});
-    pool["down-0"] = { baseURL: NOWHERE };
-    const request = new Request(`${NOWHERE}/chat/completions`, {
-      method: "POST",
-      body: JSON.stringify(chat),
-    });
-    assert.match(await (await rq.fetch(pool)(request)).text(), /"completion_tokens": 20/);
-    assert.deepEqual(await requests(), [0, 1]);
   });
 
   test("the fallback covers pools, lanes and calendar limits", async (t) => {

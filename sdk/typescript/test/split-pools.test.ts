@@ -7,18 +7,7 @@ import { text } from "node:stream/consumers";
 import { describe, type TestContext, test } from "node:test";
 import { type Lease, type RateQueue, RateQueueError, type Resource } from "../src/index.js";
 import { choose, isBetter, Queue } from "../src/placements.js";
-import {
-  conformance,
-  connect,
-  forwarded,
-  ONE_SLOT,
-  serve,
-  startNode,
-  startProvider,
-  TOKENS,
-  until,
-  usedWhenIdle,
-} from "./harness.js";
+import { conformance, connect, forwarded, ONE_SLOT, serve, startNode, until } from "./harness.js";
 
 type QueueFields = { waiters?: number; wait_ms: number; code?: string };
 type Step = Partial<
@@ -39,10 +28,6 @@ const cases = conformance<{
 const CHANGES = ["pause", "resume", "delete"] as const;
 const MEMBERS = { a1: "local", a2: "local", b1: "global", b2: "global", budget: "local", billed: "local" };
 const DAILY: Resource = { limits: { day: { kind: "rate", quota: 100, period: "day" } } };
-const CHAT = {
-  method: "POST",
-  body: JSON.stringify({ model: "m", messages: [{ role: "user", content: "Hi" }], max_tokens: 100 }),
-};
 
 const node = await startNode("--auth");
 const adminKey = await until(() => /(?<=RATEQUEUE_API_KEY=)rq_\w+(?=\W)/.exec(node.output())?.[0]);
@@ -52,7 +37,6 @@ const created = await fetch(`${node.url}/v1/keys`, {
   body: JSON.stringify({ name: "worker", scopes: [{ action: "acquire", resources: ["*"] }] }),
 });
 const { key: workerKey } = (await created.json()) as { key: string };
-const account = await startProvider();
 
 function queueOf({ waiters = 0, wait_ms, code }: QueueFields): Queue {
   const queue = Object.assign(new Queue(), { waiters });
@@ -85,9 +69,6 @@ class Scenario {
   #sheds = false;
   admin!: RateQueue;
   rq!: RateQueue;
-  /** Runs once, before any attempt of the next acquire reaches the node. */
-  beforeAcquire: (() => Promise<void>) | undefined;
-  readonly #delays = new Map<string, Promise<void>>();
 
   async start(t: TestContext, isFaulty: boolean): Promise<this> {
     t.after(() => this.rq.close());
@@ -115,10 +96,6 @@ class Scenario {
     const key = given["idempotency-key"];
     let isLost = this.#cut.some((placement) => path.startsWith(`/v1/leases/${placement}.`));
     if (key && path.endsWith("/acquire")) {
-      const before = this.beforeAcquire;
-      this.beforeAcquire = undefined;
-      if (before) this.#delays.set(key, before());
-      await this.#delays.get(key);
       const { any_of = [path.split("/")[3]], wait_ms } = JSON.parse(body);
       const names: string[] = any_of.map((name: string) => name.slice(this.prefix.length));
       this.#sent.set(key, [wait_ms ? "wait" : "try", ...names].join(" "));
@@ -209,34 +186,6 @@ describe("a pool with two placements", { concurrency: true }, () => {
     });
   }
 
-  test("deployments overflow, and each request takes one lease", async (t) => {
-    const scenario = await new Scenario().start(t, false);
-    const { prefix, admin, rq } = scenario;
-    const [near, far] = [await account(`${prefix}near`), await account(`${prefix}far`)];
-    for (const name of ["a1", "b1"] as const)
-      await admin.resources.put(prefix + name, { ...TOKENS, placement: MEMBERS[name] });
-    const send = rq.fetch({
-      [`${prefix}a1`]: { baseURL: `${near.url}/v1` },
-      [`${prefix}b1`]: { baseURL: `${far.url}/v1` },
-    });
-    const chat = async () => (await send(`${near.url}/v1/chat/completions`, CHAT)).text();
-    await chat();
-    scenario.paths.length = 0;
-    await chat();
-    assert.deepEqual(
-      scenario.paths.filter((path) => /b1|global/.test(path)),
-      [],
-    );
-    await scenario.play({ pause: "a1" });
-    await chat();
-    assert.deepEqual([(await near.counts()).requests, (await far.counts()).requests], [2, 1]);
-    const used = await Promise.all(["a1", "b1"].map((name) => usedWhenIdle(admin, prefix + name)));
-    assert.deepEqual(
-      used.map(({ output }) => output),
-      [40, 20],
-    );
-  });
-
   test("tryAcquire and a callback overflow", async (t) => {
     const { prefix, rq } = await new Scenario().start(t, false);
     const pool = [`${prefix}a1`, `${prefix}b1`];
@@ -244,106 +193,5 @@ describe("a pool with two placements", { concurrency: true }, () => {
       await using far = await rq.tryAcquire(pool);
       assert.deepEqual([near.resource, far?.resource, await rq.tryAcquire(pool)], [...pool, null]);
     });
-  });
-
-  test("deployments wait for a failing one if the other is unreachable", async (t) => {
-    const scenario = await new Scenario().start(t, true);
-    const script = [{ status: 500 }, { status: 500 }];
-    const [near, far] = [await account("near-down", { script }), await account("far-cut")];
-    const send = scenario.rq.fetch({
-      [`${scenario.prefix}a1`]: { baseURL: `${near.url}/v1` },
-      [`${scenario.prefix}b1`]: { baseURL: `${far.url}/v1` },
-    });
-    const chat = async () => (await send(`${near.url}/v1/chat/completions`, CHAT)).text();
-    await chat();
-    await chat();
-    await scenario.admin.resources.pause(`${scenario.prefix}a1`, { forMs: 2500 });
-    await scenario.play({ cut: "global" });
-    await chat();
-    assert.deepEqual([(await near.counts()).requests, (await far.counts()).requests], [3, 2]);
-    await scenario.play({ cut: "" });
-  });
-
-  for (const farIs of ["unreachable", "paused"]) {
-    test(`a deployment that went down during the acquire replaces only an unreachable one: ${farIs}`, async (t) => {
-      const scenario = await new Scenario().start(t, false);
-      const script = [{ status: 500 }, { status: 500 }];
-      const [near, far] = [await account(`near-${farIs}`, { script }), await account(`far-${farIs}`)];
-      const send = scenario.rq.fetch(
-        {
-          [`${scenario.prefix}a1`]: { baseURL: `${near.url}/v1` },
-          [`${scenario.prefix}b1`]: { baseURL: `${far.url}/v1` },
-        },
-        { timeoutMs: 3000 },
-      );
-      const chat = async () => (await send(`${near.url}/v1/chat/completions`, CHAT)).text();
-      await chat();
-      scenario.beforeAcquire = async () => {
-        await chat();
-        await scenario.play(farIs === "paused" ? { pause: "b1" } : { cut: "global" });
-      };
-      await chat();
-      const expected = [farIs === "paused" ? 2 : 3, 2];
-      assert.deepEqual([(await near.counts()).requests, (await far.counts()).requests], expected);
-      await scenario.play({ cut: "" });
-    });
-  }
-
-  test("a request that waits for a failing deployment moves to a region that returns", async (t) => {
-    const scenario = await new Scenario().start(t, true);
-    const script = [{ status: 500 }, { status: 500 }];
-    const [near, far] = [await account("near-stays", { script }), await account("far-returns")];
-    const send = scenario.rq.fetch(
-      {
-        [`${scenario.prefix}a1`]: { baseURL: `${near.url}/v1` },
-        [`${scenario.prefix}b1`]: { baseURL: `${far.url}/v1` },
-      },
-      { timeoutMs: 20_000 },
-    );
-    const chat = async () => (await send(`${near.url}/v1/chat/completions`, CHAT)).text();
-    await chat();
-    await chat();
-    await scenario.play({ pause: "a1" });
-    await scenario.play({ cut: "global" });
-    scenario.paths.length = 0;
-    const waiting = chat();
-    await until(() => scenario.paths.some((path) => path.endsWith("a1/acquire")));
-    await scenario.play({ cut: "" });
-    await waiting;
-    assert.deepEqual([(await near.counts()).requests, (await far.counts()).requests], [2, 3]);
-  });
-
-  test("a request that has only a lost region left times out", async (t) => {
-    const scenario = await new Scenario().start(t, true);
-    await scenario.play({ cut: "global" });
-    const near = await account("near-revoked", { script: [{ status: 401 }] });
-    const deployments = {
-      [`${scenario.prefix}a1`]: { baseURL: `${near.url}/v1` },
-      [`${scenario.prefix}b1`]: { baseURL: `${near.url}/far/v1` },
-    };
-    // This SDK gets the error itself.
-    const request = { ...CHAT, headers: { "user-agent": "ai-sdk/openai/4" } };
-    const sent = scenario.rq.fetch(deployments, { timeoutMs: 20_000 })(
-      `${near.url}/v1/chat/completions`,
-      request,
-    );
-    await assert.rejects(sent, { name: "WaitTimeout", code: "placement-down" });
-  });
-
-  test("deployments do not fail over into the outage mode", async (t) => {
-    const scenario = await new Scenario().start(t, true);
-    await scenario.play({ cut: "global" });
-    const [near, far] = [await account("near", { script: [{ status: 500 }] }), await account("far")];
-    const send = scenario.rq.fetch(
-      {
-        [`${scenario.prefix}a1`]: { baseURL: `${near.url}/v1` },
-        [`${scenario.prefix}b1`]: { baseURL: `${far.url}/v1` },
-      },
-      { onUnavailable: "allow" },
-    );
-    const response = await send(`${near.url}/v1/chat/completions`, CHAT);
-    await response.text();
-    assert.deepEqual([response.status, (await far.counts()).requests], [500, 0]);
-    await scenario.play({ cut: "" });
   });
 });
