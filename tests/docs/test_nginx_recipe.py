@@ -5,13 +5,13 @@ import shutil
 import socket
 import subprocess
 import threading
-import time
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import httpx
 import pytest
 import readme
+from launcher import running, wait_for_port
 
 NGINX = shutil.which("nginx", path=os.pathsep.join([os.environ["PATH"], "/usr/sbin"]))
 PAGE = Path(__file__).parents[2] / "docs/recipes.md"
@@ -45,11 +45,6 @@ def application():
         server.shutdown()
 
 
-def is_listening(port):
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
 @pytest.fixture
 def hung_node():
     """An address that accepts connections and never responds. nginx tries it first for every request."""
@@ -67,17 +62,10 @@ def visitor(binary, node, hung_node, application, free_port, tmp_path):
     local = recipe.text.replace("127.0.0.1:7600", f"{hung_node}; server {node.url.removeprefix('http://')}")
     local = local.replace("http://127.0.0.1:8080", application).replace("listen 80", f"listen 127.0.0.1:{free_port}")
     (tmp_path / "nginx.conf").write_text(CONFIG.format(recipe=local))
-    with subprocess.Popen([NGINX, "-p", tmp_path, "-c", "nginx.conf", "-e", "stderr"]) as nginx:
-        try:
-            deadline = time.monotonic() + 30
-            while not is_listening(free_port):
-                assert nginx.poll() is None, "nginx exited"
-                assert time.monotonic() < deadline, "nginx did not start"
-                time.sleep(0.02)
-            with httpx.Client(base_url=f"http://127.0.0.1:{free_port}", trust_env=False, timeout=30) as client:
-                yield client
-        finally:
-            nginx.kill()
+    with running([NGINX, "-p", tmp_path, "-c", "nginx.conf", "-e", "stderr"]):
+        wait_for_port(free_port)
+        with httpx.Client(base_url=f"http://127.0.0.1:{free_port}", trust_env=False, timeout=30) as client:
+            yield client
 
 
 def test_admits_the_quota_then_rejects_and_fails_closed(visitor, node):

@@ -5,6 +5,7 @@ import time
 import pytest
 import ratequeue
 import readme
+from launcher import eventually
 from manual import local_blocks
 
 pytestmark = [pytest.mark.slow, pytest.mark.simulated]
@@ -84,10 +85,7 @@ def test_a_stopped_worker_frees_the_self_hosted_model(signal, timeout, example, 
     shell.run(example(RECIPES, "resource create local-model"))
     (shell.scratch / "worker.py").write_text(example(RECIPES, '"local-model"').text)
     sh(shell, "python3 worker.py & first=$!; python3 worker.py & second=$!")
-    deadline = time.monotonic() + 60
-    while account.counts()["requests"] < 2:
-        assert time.monotonic() < deadline, "the workers sent no requests"
-        time.sleep(0.1)
+    eventually("both workers have sent a request", lambda: account.counts()["requests"] >= 2, every_s=0.1)
 
     with ratequeue.Client(node.url) as client:
         with client.try_acquire("local-model") as third:

@@ -3,14 +3,13 @@
 import re
 import shutil
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from urllib.parse import quote
 from uuid import uuid4
 
 import pytest
-from launcher import ROOT
+from launcher import ROOT, retry_until_ok
 from monitored import SPEEDUP, TIMEOUT_S, Monitored, wait_until
 
 LOAD = {"input": 1_000, "output": 50}
@@ -29,13 +28,7 @@ def cluster(tmp_path):
 
 def post(cluster, path, body, key):
     """Retries a 503 as the clients do, because a busy machine can cause an election."""
-    deadline = time.monotonic() + TIMEOUT_S
-    while True:
-        status, result = cluster.worker.request("POST", path, body, key)
-        if status < 300:
-            return result
-        assert status == 503 and time.monotonic() < deadline, result
-        time.sleep(0.2)
+    return retry_until_ok(cluster.worker.request, "POST", path, body, key, within_s=TIMEOUT_S)
 
 
 def request(cluster, resource, report, lane="acme"):

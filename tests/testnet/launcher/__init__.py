@@ -8,7 +8,7 @@ local.py       a cluster on loopback, whose members can change
 namespaced.py  a cluster on a network of lan.py or net.py
 """
 
-from .client import Client
+from .client import Client, retry_until_ok
 from .cluster import Cluster, Member
 from .local import GLOBAL, Command, LocalCluster, View, leader_of, loopback_member, unique_host
 from .node import Node, serve
@@ -23,6 +23,7 @@ from .process import (
     free_ports,
     run,
     running,
+    wait_for_port,
 )
 
 __all__ = [
@@ -44,8 +45,10 @@ __all__ = [
     "free_ports",
     "leader_of",
     "loopback_member",
+    "retry_until_ok",
     "run",
     "running",
     "serve",
     "unique_host",
+    "wait_for_port",
 ]

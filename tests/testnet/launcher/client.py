@@ -2,6 +2,8 @@
 
 import json
 import ssl
+import time
+from collections.abc import Callable, Container
 from contextlib import closing
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
@@ -9,6 +11,32 @@ from pathlib import Path
 from typing import Any
 
 from .process import TIMEOUT_S, Failed
+
+Send = Callable[[str, str, Any, str | None], tuple[int, Any]]
+"""Takes a method, a path, a body and an idempotency key, and returns the status and the body."""
+
+
+def retry_until_ok(
+    send: Send,
+    method: str,
+    path: str,
+    body: Any = None,
+    key: str | None = None,
+    transient: Container[int] = (503,),
+    within_s: float = TIMEOUT_S,
+) -> Any:
+    """Returns the body of a request that must succeed. Retries while it, or an item of its batch, is `transient`."""
+    deadline = time.monotonic() + within_s
+    while True:
+        status, result = send(method, path, body, key)
+        items = result.get("items", []) if isinstance(result, dict) else []
+        if problem := next((item for item in items if "code" in item), None):
+            status, result = problem["status"], problem
+        if status < 300:
+            return result
+        if status not in transient or time.monotonic() > deadline:
+            raise Failed(f"{method} {path} returned {status}: {result}")
+        time.sleep(0.2)
 
 
 @dataclass

@@ -55,6 +55,14 @@ def free_ports(count: int) -> list[int]:
     return [_reserve_port() for _ in range(count)]
 
 
+def wait_for_port(port: int) -> None:
+    def accepts() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    eventually(f"a server listens on port {port}", accepts)
+
+
 def run(binary: Path, *args: str | Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run([binary, *args], env=clean_environment(), capture_output=True, text=True, timeout=TIMEOUT_S)
 
