@@ -24,7 +24,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import itertools
-import json
 import os
 import runpy
 import shutil
@@ -33,8 +32,6 @@ import statistics
 import subprocess
 import sys
 import time
-import urllib.error
-import urllib.request
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
@@ -46,14 +43,11 @@ import client_workers
 import clusters
 import fast_share
 import peers
-import servers
 import systems
 from client_workers import PYTHON_SDK, TYPESCRIPT_SDK
-from targets import Target, print_table, print_targets
-
-sys.path.insert(0, str(servers.ROOT / "tests" / "testnet"))
-
+from launcher import Client, Failed
 from launcher.namespaced import across_regions
+from targets import Target, print_table, print_targets
 
 Relay = runpy.run_path(str(PYTHON_SDK / "tests" / "relay.py"))["Relay"]
 PYTHON = (PYTHON_SDK / ".venv" / "bin" / "python", PYTHON_SDK / "bench" / "caller.py")
@@ -159,10 +153,7 @@ def measure_latency(binary: Path, rounds: int, baseline: Caller | None) -> Sampl
         urls = [f"http://{place}" for place in cluster.places]
         for mode in MODES:
             create_preset(binary, urls[0], mode, *HIGH_QUOTAS, "--grants", "fast" if mode == "fast" else "committed")
-        leader, redis = (
-            str(cluster.leader()[1]),
-            str(stack.enter_context(peers.redis()).leader()[1]),
-        )
+        leader, redis = cluster.leader_url(), stack.enter_context(peers.redis()).url
         workers = {}
         for caller in (*CALLERS, baseline) if baseline else CALLERS:
             for mode in caller.modes:
@@ -256,8 +247,7 @@ def distance_targets(binary: Path, rounds: int) -> Iterator[Target]:
 
 def is_filled(url: str, waiters: int, totals: dict[str, Any]) -> bool:
     """Returns True once every waiter is queued or has ended, except for a few in transit."""
-    with urllib.request.urlopen(f"{url}/v1/resources/backlog/stats", timeout=FILL_S_MAX) as response:
-        queued = json.load(response)["queue_depth"]
+    queued = Client(url, timeout_s=FILL_S_MAX).ok("GET", "/v1/resources/backlog/stats")["queue_depth"]
     return bool(queued + totals["granted"] + totals["degraded"] + totals["errors"] >= waiters - QUOTA_PER_S)
 
 
@@ -277,7 +267,7 @@ def backlog_targets(binary: Path, caller: Caller, waiters: int) -> Iterator[Targ
             "queue": {"max_wait_ms": 3_600_000},
         }
         systems.put_resource(f"http://{cluster.places[0]}", "backlog", definition)
-        leader = str(cluster.leader()[1])
+        leader = cluster.leader_url()
         with (
             Relay(leader, delay=ROUND_TRIP_S) as relay,
             worker(caller, relay.url, "backlog") as ask,
@@ -344,7 +334,7 @@ def main() -> None:
         for caller in BACKLOGS:
             try:
                 targets += backlog_targets(binary, caller, args.waiters)
-            except (TimeoutError, urllib.error.URLError) as error:
+            except (OSError, Failed) as error:
                 targets.append(
                     Target(
                         f"{args.waiters:,} waiters, {caller.name}",

@@ -11,7 +11,7 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
 
-from launcher import ROOT, Cluster, Member, free_ports, run, running
+from launcher import ROOT, Cluster, Member, eventually, free_ports, run, running
 
 
 class BenchCluster(Cluster):
@@ -24,10 +24,15 @@ class BenchCluster(Cluster):
         self.write_file([Member(node, region, next(free), next(free)) for node in (1, 2, 3)])
         self.places = list(self.addresses.values())
 
-    def leader(self) -> list[object]:
+    def leader_url(self) -> str:
+        def named() -> str | None:
+            return self.client(1).send("GET", "/v1/cluster")[0].getheader("ratequeue-leader")
+
+        return eventually("the region has a leader", named)
+
+    def leader_flags(self) -> list[object]:
         """Returns the flags that direct a command to the current leader."""
-        url = self.client(1).send("GET", "/v1/cluster")[0].headers["ratequeue-leader"]
-        return ["--url", url, *(["--ca", self.ca, "--api-key", self.api_key] if self.ca else [])]
+        return ["--url", self.leader_url(), *(["--ca", self.ca, "--api-key", self.api_key] if self.ca else [])]
 
 
 @contextmanager

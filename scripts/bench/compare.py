@@ -84,7 +84,7 @@ ONE, SLOW, MANY = Column(1), Column(1, has_slow_fsync=True), Column(64)
 MANY_SLOW = Column(64, has_slow_fsync=True)
 SPACED = Column(1, per_s=200)
 
-Start = Callable[[], contextlib.AbstractContextManager[systems.Server]]
+Start = Callable[[], contextlib.AbstractContextManager[peers.Server]]
 
 
 class Samples:
@@ -101,7 +101,7 @@ class Samples:
         return float(statistics.median(getattr(a, figure) / getattr(b, figure) for a, b in pairs))
 
 
-def sample(binary: Path, server: systems.Server, row: Row, column: Column, seconds: float) -> Sample:
+def sample(binary: Path, server: peers.Server, row: Row, column: Column, seconds: float) -> Sample:
     flags = ["--url", server.url, "--call", row.call, "--resource", "bench", "--connections", column.connections]
     flags += ["--time", f"{seconds * 1000:.0f}ms", "--warm-up", f"{WARM_UP_S * 1000:.0f}ms"]
     flags += ["--rate", column.per_s] if column.per_s else []
@@ -116,7 +116,7 @@ def sample(binary: Path, server: systems.Server, row: Row, column: Column, secon
 
 def plan_rows(binary: Path, baseline: Path | None, packaged: Path | None, has_etcd: bool) -> list[tuple[Row, Start]]:
     plan: list[tuple[Row, Start]] = [
-        (NULL, partial(systems.null, binary)),
+        (NULL, partial(peers.null, binary)),
         (REDIS, partial(systems.redis, 0)),
         (REDIS_THREE, partial(systems.redis, 2)),
     ]
@@ -125,7 +125,7 @@ def plan_rows(binary: Path, baseline: Path | None, packaged: Path | None, has_et
         for own, build in ((row, binary), (BASELINES.get(row), baseline), (PACKAGED.get(row), packaged)):
             if own and build:
                 plan.append((own, partial(systems.ratequeue, build.resolve(), grants, row == FOLLOWER)))
-    return [*plan, (ETCD, partial(systems.etcd, binary))] if has_etcd else plan
+    return [*plan, (ETCD, peers.etcd)] if has_etcd else plan
 
 
 def measure_speed(binary: Path, plan: list[tuple[Row, Start]], rounds: int, seconds: float) -> Samples:

@@ -7,7 +7,6 @@ import json
 import re
 import statistics
 import subprocess
-import sys
 import time
 import uuid
 from collections.abc import Callable, Iterable, Sequence
@@ -15,12 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import idle_memory
-import servers
-
-sys.path.insert(0, str(servers.ROOT / "tests" / "testnet"))
-
 from call import Caller
-from launcher import eventually
+from launcher import eventually, retry_until_ok
 from launcher.namespaced import NamespacedCluster
 from layout import Failed, Node
 
@@ -34,7 +29,6 @@ _PRICE = {"input": 2.50, "output": 10, "cache_read": 1.25}
 _MODEL = {"preset": "openai", "rpm": 60_000_000, "tpm": 600_000_000_000, "price": _PRICE}
 _BATCH = 250
 _CONNECTIONS = 2
-_ATTEMPTS = 20
 _TIMEOUT_S = 30.0
 _METRICS_CACHED_S = 1.1
 
@@ -47,17 +41,7 @@ def wait_until(description: str, condition: Callable[[], object], within_s: floa
 
 
 def _post(client: Caller, path: str, body: dict[str, Any]) -> Any:
-    """Retries a request with one key while it or one of its items gets a 503."""
-    key = uuid.uuid4().hex
-    for _ in range(_ATTEMPTS):
-        response = client.call("POST", path, body, key)[1]
-        problem = next((part for part in [response, *response.get("items", [])] if "code" in part), None)
-        if problem is None:
-            return response
-        if problem["status"] != 503:
-            break
-        time.sleep(0.5)
-    raise Failed(f"POST {path} failed: {problem}")
+    return retry_until_ok(client.call, "POST", path, body, uuid.uuid4().hex)
 
 
 class Region:

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import json
 import random
 import subprocess
 import time
-import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -14,6 +12,7 @@ from pathlib import Path
 
 import clusters
 import systems
+from launcher import Client
 from targets import Target
 
 RPM, TPM = 500, 500_000
@@ -41,11 +40,8 @@ WORKLOADS = (
 
 def _is_fast(url: str, workload: Workload, tokens: int) -> bool:
     body = {"load": {"input": tokens - workload.output, "output": workload.output}, "wait_ms": 1000 * TIMEOUT_S}
-    path, headers = f"{url}/v1/resources/{workload.name}/acquire", {"Content-Type": "application/json"}
-    with urllib.request.urlopen(
-        urllib.request.Request(path, json.dumps(body).encode(), headers), timeout=TIMEOUT_S
-    ) as response:
-        return json.load(response).get("fast") is True
+    lease = Client(url, timeout_s=TIMEOUT_S).ok("POST", f"/v1/resources/{workload.name}/acquire", body)
+    return lease.get("fast") is True
 
 
 def _run(url: str, workload: Workload) -> list[bool]:
@@ -68,7 +64,7 @@ def targets(binary: Path) -> Iterator[Target]:
         # This waits until the cluster serves requests.
         limits = {"rpm": {"kind": "rate", "quota": RPM, "window_ms": 60_000}}
         systems.put_resource(f"http://{cluster.places[0]}", "ready", {"limits": limits, "feedback": {"adaptive": True}})
-        url = str(cluster.leader()[1])
+        url = cluster.leader_url()
         for workload in WORKLOADS:
             flags = f"--url {url} --preset openai --rpm {RPM} --tpm {TPM} --grants fast".split()
             subprocess.run([binary, "resource", "create", workload.name, *flags], check=True, stdout=subprocess.DEVNULL)

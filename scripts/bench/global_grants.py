@@ -10,11 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-import servers
 import systems
-
-sys.path.insert(0, str(servers.ROOT / "tests" / "testnet"))
-
 from launcher.namespaced import across_regions
 
 REGIONS = 3

@@ -10,22 +10,21 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
 import re
-import signal
 import subprocess
 import sys
 import tempfile
 import time
-import urllib.error
-import urllib.request
 from dataclasses import dataclass
 from pathlib import Path
 
-from servers import free_ports, memory_bytes, running
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
+
+from launcher import Node, serve
+from servers import memory_bytes
 
 _CONNECTIONS = 64
-_READY_S = 120
+_QUIET = {"RATEQUEUE_LOG": "warn"}
 # A wait ends 15 s after its caller was last heard of.
 _WAITING_S_MAX = 10
 _RESOURCE = "a resource with two limits, just made"
@@ -49,32 +48,9 @@ end
 """
 
 
-class Node:
-    """A node of its own, and what it says of itself."""
-
-    def __init__(self, url: str, pid: int) -> None:
-        self.url, self.pid = url, pid
-
-    def call(self, method: str, path: str, body: object = None) -> str:
-        data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(self.url + path, data, {"Content-Type": "application/json"}, method=method)
-        with urllib.request.urlopen(request) as answer:
-            return answer.read().decode()
-
-    def count(self, metric: str) -> int:
-        found = re.findall(rf'^{metric}{{group="local"}} (\d+)', self.call("GET", "/metrics"), re.MULTILINE)
-        return int(found[0])
-
-    def until_ready(self) -> float:
-        """Seconds until it answers that it is ready."""
-        since = time.monotonic()
-        while time.monotonic() < since + _READY_S:
-            try:
-                self.call("GET", "/readyz")
-                return time.monotonic() - since
-            except (urllib.error.URLError, ConnectionError):
-                time.sleep(0.02)
-        sys.exit(f"the node was not ready within {_READY_S} s")
+def counted(node: Node, metric: str) -> int:
+    found = re.findall(rf'^{metric}{{group="local"}} (\d+)', node.ok("GET", "/metrics"), re.MULTILINE)
+    return int(found[0])
 
 
 def make(node: Node, folder: Path, kind: str, begin: int, seconds: float) -> None:
@@ -115,28 +91,24 @@ class Kept:
 
 def measure(binary: Path, folder: Path, seconds: float) -> Kept:
     """What a node keeps for each kind of thing, and how long it takes to start with all of them."""
-    [port] = free_ports(1)
-    command = [binary, "dev", "--http", f"127.0.0.1:{port}", "--data", "memory"]
     kept = {}
-    with running(command, folder, "http://") as (pid, _):
-        node = Node(f"http://127.0.0.1:{port}", pid)
+    with serve(binary, folder / "memory", env=_QUIET) as node:
         for name, quota in (("free", 4_000_000), ("full", 1)):
             limits = {"slots": {"kind": "concurrency", "quota": quota}}
-            node.call("PUT", f"/v1/resources/{name}", {"limits": limits, "queue": {"max_waiting": 1_000_000}})
-        node.call("POST", "/v1/resources/full/acquire", {"ttl_ms": 900_000})
+            node.ok("PUT", f"/v1/resources/{name}", {"limits": limits, "queue": {"max_waiting": 1_000_000}})
+        node.ok("POST", "/v1/resources/full/acquire", {"ttl_ms": 900_000})
 
         for kind, (*_, metric) in _KINDS.items():
             lasts = min(seconds, _WAITING_S_MAX) if kind == _WAITING else seconds
             make(node, folder, kind, 0, max(1, lasts / 3))
-            count, size = node.count(metric), memory_bytes(node.pid)
+            count, size = counted(node, metric), memory_bytes(node.pid)
             make(node, folder, kind, count, lasts)
-            made = node.count(metric) - count
+            made = counted(node, metric) - count
             kept[kind] = (memory_bytes(node.pid) - size) / made, made
-        things = node.count("ratequeue_resources") + node.count("ratequeue_leases_live")
-        os.kill(pid, signal.SIGKILL)
-    with running(command, folder) as (pid, _):
-        took = Node(f"http://127.0.0.1:{port}", pid).until_ready()
-    return Kept(kept, took, things)
+        things = counted(node, "ratequeue_resources") + counted(node, "ratequeue_leases_live")
+    killed = time.monotonic()
+    with serve(binary, folder / "memory", env=_QUIET):
+        return Kept(kept, time.monotonic() - killed, things)
 
 
 def main() -> None:

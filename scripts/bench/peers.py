@@ -6,17 +6,16 @@ import json
 import os
 import re
 import signal
-import socket
 import subprocess
-import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Iterator
+from typing import Iterator
 
-from servers import cpu_s, free_ports, running, scratch
+from clusters import scratch
+from launcher import free_ports, running, wait_for_port
+from servers import cpu_s
 
-_READY_S = 60
 _SYNCS = 200
 
 
@@ -24,27 +23,17 @@ _SYNCS = 200
 class Server:
     """A server that runs."""
 
+    url: str
     pids: list[int]
-    # The flags that lead callers to it.
-    leader: Callable[[], list[object]]
 
     def cpu_s(self) -> float:
         return sum(map(cpu_s, self.pids))
 
 
-def wait_for(port: int) -> None:
-    until = time.monotonic() + _READY_S
-    while time.monotonic() < until:
-        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), timeout=1):
-            return
-        time.sleep(0.1)
-    sys.exit(f"nothing answers at port {port}")
-
-
 @contextlib.contextmanager
 def null(binary: Path) -> Iterator[Server]:
     with scratch() as folder, running([binary, "bench", "null"], folder, "http://") as (pid, said):
-        yield Server([pid], lambda: ["--url", re.findall(r"http://[\d.:]+\d", said)[0]])
+        yield Server(re.findall(r"http://[\d.:]+\d", said)[0], [pid])
 
 
 @contextlib.contextmanager
@@ -52,19 +41,19 @@ def redis(*flags: str) -> Iterator[Server]:
     [port] = free_ports(1)
     command = ["redis-server", "--port", port, "--bind", "127.0.0.1", "--save", "", *flags]
     with scratch() as folder, running(command, folder, "Ready to accept connections") as (pid, _):
-        yield Server([pid], lambda: ["--url", f"redis://127.0.0.1:{port}"])
+        yield Server(f"redis://127.0.0.1:{port}", [pid])
 
 
 @contextlib.contextmanager
-def etcd(_binary: Path) -> Iterator[Server]:
+def etcd() -> Iterator[Server]:
     ports = free_ports(6)
     clients, peers = ports[:3], ports[3:]
     members = ",".join(f"m{number}=http://127.0.0.1:{port}" for number, port in enumerate(peers))
 
-    def leader() -> list[object]:
+    def leader() -> str:
         said = subprocess.run(["etcdctl", "endpoint", "status", "--cluster", "-w", "json", f"--endpoints=127.0.0.1:{clients[0]}"],
                               env={**os.environ, "ETCDCTL_API": "3"}, check=True, capture_output=True, text=True).stdout
-        return ["--url", next(one["Endpoint"] for one in json.loads(said) if one["Status"]["header"]["member_id"] == one["Status"]["leader"])]
+        return next(one["Endpoint"] for one in json.loads(said) if one["Status"]["header"]["member_id"] == one["Status"]["leader"])
 
     with scratch() as folder, contextlib.ExitStack() as stack:
         pids = []
@@ -77,8 +66,8 @@ def etcd(_binary: Path) -> Iterator[Server]:
             # The last ones would wait for seconds to hand over to those that are gone.
             stack.callback(os.kill, pids[-1], signal.SIGKILL)
         for client in clients:
-            wait_for(client)
-        yield Server(pids, leader)
+            wait_for_port(client)
+        yield Server(leader(), pids)
 
 
 def sync_us() -> list[float]:

@@ -12,18 +12,17 @@ import re
 import signal
 import statistics
 import subprocess
-import sys
 import tempfile
 import threading
 import time
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Callable, Iterator
 
+import clusters
 import servers
-
-sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
-from call import Caller  # noqa: E402
+from call import Caller
+from launcher import serve
+from targets import Target, print_targets
 
 _CLUSTERS = 3
 _HANDOVERS = 3
@@ -43,27 +42,8 @@ _DECISION_RATIO_MAX = 2.0
 _SLOTS = {"slots": {"kind": "concurrency", "quota": 1_000_000}}
 
 
-@dataclass(frozen=True)
-class Target:
-    """What is to be reached, and what was."""
-
-    what: str
-    wanted: str
-    found: str
-    is_met: bool
-
-    @classmethod
-    def at_most(cls, what: str, most: float, found: float, digits: int) -> Target:
-        return cls(what, f"<= {most:g}", f"{found:.{digits}f}", found <= most)
-
-    @classmethod
-    def under(cls, what: str, bound: float, found: float, digits: int) -> Target:
-        return cls(what, f"< {bound:g}", f"{found:.{digits}f}", found < bound)
-
-
-def table(targets: list[Target]) -> str:
-    rows = [f"| {each.what} | {each.wanted} | {each.found} | {'met' if each.is_met else 'not met'} |" for each in targets]
-    return "\n".join(["| what | target | measured | |", "|---|---|---|---|", *rows])
+def at_most(what: str, most: float, found: float, digits: int) -> Target:
+    return Target(what, f"<= {most:g}", f"{found:.{digits}f}", found <= most)
 
 
 class Grants:
@@ -99,7 +79,7 @@ def gap_s(place: str, event: Callable[[], None]) -> float:
 class Nodes:
     """Three nodes of one region, and who of them leads it."""
 
-    def __init__(self, binary: Path, cluster: servers.Cluster) -> None:
+    def __init__(self, binary: Path, cluster: clusters.BenchCluster) -> None:
         self._binary, self._file, self.places = binary, cluster.file, cluster.places
         self._pids = servers.children(cluster.pid)
 
@@ -121,7 +101,7 @@ class Nodes:
 def gaps(binary: Path) -> Iterator[Target]:
     deaths, handovers = [], []
     for number in range(_CLUSTERS):
-        with servers.cluster(binary) as cluster:
+        with clusters.cluster(binary) as cluster:
             nodes = Nodes(binary, cluster)
             Caller(nodes.places[0], _CALL_S).call("PUT", "/v1/resources/gap", {"limits": _SLOTS})
             if number == 0:
@@ -129,8 +109,8 @@ def gaps(binary: Path) -> Iterator[Target]:
             handovers += [gap_s(nodes.follower(), nodes.hand_over) for _ in range(_HANDOVERS)]
             leader = nodes.leader()
             deaths.append(gap_s(nodes.follower(), lambda leader=leader: nodes.kill(leader)))
-    yield Target.at_most("a leader dies: nothing is granted for so long, in s", _DEATH_S_MAX, statistics.median(deaths), 2)
-    yield Target.at_most("a leader hands over: the same", _HANDOVER_S_MAX, statistics.median(handovers), 3)
+    yield at_most("a leader dies: nothing is granted for so long, in s", _DEATH_S_MAX, statistics.median(deaths), 2)
+    yield at_most("a leader hands over: the same", _HANDOVER_S_MAX, statistics.median(handovers), 3)
 
 
 def limit_changes(nodes: Nodes) -> Target:
@@ -154,22 +134,23 @@ def limit_changes(nodes: Nodes) -> Target:
 
 
 def idle(binary: Path, folder: Path) -> Iterator[Target]:
-    with servers.running([binary, "dev", "--http", "127.0.0.1:0", "--data", "idle"], folder, "http://") as (pid, _):
+    with serve(binary, folder / "idle", env={"RATEQUEUE_LOG": "warn"}) as node:
         time.sleep(_AFTER_S)
-        before = servers.cpu_s(pid)
+        before = servers.cpu_s(node.pid)
         time.sleep(_IDLE_S)
-        share = (servers.cpu_s(pid) - before) / _IDLE_S
-        yield Target.at_most("a node that nobody calls: part of a processor", _IDLE_SHARE_MAX, share, 3)
-        yield Target.under("the same: memory in MB", _IDLE_MB_MAX, servers.memory_bytes(pid) / 1e6, 0)
+        share = (servers.cpu_s(node.pid) - before) / _IDLE_S
+        yield at_most("a node that nobody calls: part of a processor", _IDLE_SHARE_MAX, share, 3)
+        megabytes = servers.memory_bytes(node.pid) / 1e6
+        yield Target("the same: memory in MB", f"< {_IDLE_MB_MAX}", f"{megabytes:.0f}", megabytes < _IDLE_MB_MAX)
 
 
 def decisions(printed: str) -> Iterator[Target]:
     """What the benchmark of the core has printed."""
     found = re.findall(r"^(.+), median: (\d+) ns and \d+ ns a decision, ratio ([\d.]+)$", printed, re.MULTILINE)
     if found:
-        yield Target.at_most("a decision in memory, in ns", _DECISION_NS_MAX, float(found[0][1]), 0)
+        yield at_most("a decision in memory, in ns", _DECISION_NS_MAX, float(found[0][1]), 0)
     for what, _, ratio in found:
-        yield Target.at_most(f"the same with {what.replace(' and ', ', and with ')}: how many times as long", _DECISION_RATIO_MAX, float(ratio), 2)
+        yield at_most(f"the same with {what.replace(' and ', ', and with ')}: how many times as long", _DECISION_RATIO_MAX, float(ratio), 2)
 
 
 def measure(binary: Path, folder: Path, printed: str) -> list[Target]:
@@ -182,7 +163,7 @@ def main() -> None:
     parser.add_argument("--decisions", type=Path, metavar="FILE")
     wish = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
-        print(table(measure(wish.binary.resolve(), Path(folder), wish.decisions.read_text() if wish.decisions else "")))
+        print_targets(measure(wish.binary.resolve(), Path(folder), wish.decisions.read_text() if wish.decisions else ""))
 
 
 if __name__ == "__main__":

@@ -15,13 +15,12 @@ import time
 from collections import defaultdict
 from pathlib import Path
 
-import servers
-from copies_cluster import CAP_DOLLARS, COPIES, REGIONAL, Region, wait_until
-
-sys.path.insert(0, str(servers.ROOT / "tests" / "testnet"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
 
 import net
-from launcher import end_on_signals
+import servers
+from copies_cluster import CAP_DOLLARS, COPIES, REGIONAL, Region, wait_until
+from launcher import ROOT, end_on_signals
 from launcher.namespaced import NamespacedCluster, across_regions
 from layout import Failed, Usage
 
@@ -206,7 +205,7 @@ class Benchmark:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--binary", type=Path, default=servers.ROOT / "target/release/ratequeue")
+    parser.add_argument("--binary", type=Path, default=ROOT / "target/release/ratequeue")
     parser.add_argument("--tenants", type=int, default=100_000, help="from 100 to 500,000")
     args = parser.parse_args()
     if not 100 <= args.tenants <= 500_000:

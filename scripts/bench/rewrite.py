@@ -111,7 +111,7 @@ def main() -> None:
     args = parser.parse_args()
     end_on_signals()
     with clusters.cluster(args.binary.resolve(), RATEQUEUE_CHECKPOINT_INTERVAL="1h") as cluster:
-        measure(str(cluster.leader()[1]).removeprefix("http://"), cluster.file.parent, args.rounds)
+        measure(cluster.leader_url().removeprefix("http://"), cluster.file.parent, args.rounds)
 
 
 if __name__ == "__main__":

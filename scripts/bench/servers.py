@@ -9,11 +9,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/testnet"))
-
-from clusters import BenchCluster as Cluster, cluster, scratch
-from launcher import ROOT as ROOT, free_ports, running
-
 
 def children(pid: int) -> list[int]:
     """The processes that a process has begun."""

@@ -3,51 +3,26 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import shutil
 import socket
 import subprocess
 import sys
-import time
-import urllib.error
-import urllib.request
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from unittest import mock
 
 import clusters
 import peers
-import servers
+from launcher import ROOT, Client, eventually, retry_until_ok
+from peers import Server
 
 READY_S = 60
 
 
-@dataclass(frozen=True)
-class Server:
-    """A running system."""
-
-    url: str
-    pids: list[int]
-
-    def cpu_s(self) -> float:
-        return float(sum(map(servers.cpu_s, self.pids)))
-
-
 def put_resource(url: str, name: str, body: dict[str, object]) -> None:
     """Creates a resource, and retries while the cluster has no leader or is below the feature level."""
-    headers = {"Content-Type": "application/json"}
-    request = urllib.request.Request(f"{url}/v1/resources/{name}", json.dumps(body).encode(), headers, method="PUT")
-    deadline = time.monotonic() + READY_S
-    while True:
-        try:
-            urllib.request.urlopen(request, timeout=READY_S).close()
-            return
-        except urllib.error.HTTPError as error:
-            if error.code not in (409, 503) or time.monotonic() > deadline:
-                sys.exit(f"cannot create the resource {name}: {error.read().decode()}")
-        time.sleep(0.2)
+    retry_until_ok(Client(url).request, "PUT", f"/v1/resources/{name}", body, transient=(409, 503))
 
 
 @contextlib.contextmanager
@@ -62,17 +37,11 @@ def slower_fsync() -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def null(binary: Path) -> Iterator[Server]:
-    with peers.null(binary) as server:
-        yield Server(str(server.leader()[1]), server.pids)
-
-
-@contextlib.contextmanager
 def ratequeue(binary: Path, grants: str, via_follower: bool = False) -> Iterator[Server]:
     """Runs three nodes with the resource `bench`, whose rate limit is never reached. Yields one of them."""
     with clusters.cluster(binary) as cluster:
         limits = {"rate": {"kind": "rate", "algorithm": "token_bucket", "quota": 10**9, "window_ms": 1_000}}
-        leader = str(cluster.leader()[1])
+        leader = cluster.leader_url()
         # Through a follower, this would make it count as one with clients for the first seconds.
         put_resource(leader, "bench", {"limits": limits, "grants": grants})
         follower = next(url for place in cluster.places if (url := f"http://{place}") != leader)
@@ -85,23 +54,16 @@ def redis(replicas: int) -> Iterator[Server]:
     flags = ["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]
     with contextlib.ExitStack() as stack:
         primary = stack.enter_context(peers.redis(*flags))
-        url = str(primary.leader()[1])
-        port = url.rpartition(":")[2]
+        port = primary.url.rpartition(":")[2]
         others = [stack.enter_context(peers.redis(*flags, "--replicaof", "127.0.0.1", port)) for _ in range(replicas)]
         for replica in others:
-            _wait_for_replica(int(str(replica.leader()[1]).rpartition(":")[2]))
-        yield Server(url, [pid for server in (primary, *others) for pid in server.pids])
-
-
-@contextlib.contextmanager
-def etcd(binary: Path) -> Iterator[Server]:
-    with peers.etcd(binary) as server:
-        yield Server(str(server.leader()[1]), server.pids)
+            _wait_for_replica(int(replica.url.rpartition(":")[2]))
+        yield Server(primary.url, [pid for server in (primary, *others) for pid in server.pids])
 
 
 def prefer_redis_8() -> str:
     """Puts Redis 8 from conda-forge on the PATH, if micromamba can install it. Returns the version in use."""
-    prefix = servers.ROOT / "target/tools/redis"
+    prefix = ROOT / "target/tools/redis"
     if not (prefix / "bin/redis-server").exists() and shutil.which("micromamba"):
         channel = ["--override-channels", "--channel", "conda-forge"]
         command = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(prefix), *channel, "redis-server=8"]
@@ -118,12 +80,11 @@ def is_static(binary: Path) -> bool:
 def _wait_for_replica(port: int) -> None:
     """Waits until a replica follows its primary and has started its own log."""
     ready = (b"master_link_status:up", b"aof_enabled:1", b"aof_rewrite_in_progress:0", b"aof_rewrite_scheduled:0")
-    deadline = time.monotonic() + READY_S
-    while time.monotonic() < deadline:
+
+    def is_synchronized() -> bool:
         with socket.create_connection(("127.0.0.1", port), timeout=READY_S) as connection:
             connection.sendall(b"INFO\r\nQUIT\r\n")
             info = connection.makefile("rb").read()
-        if all(line in info for line in ready):
-            return
-        time.sleep(0.1)
-    sys.exit(f"the Redis replica at port {port} did not synchronize within {READY_S} s")
+        return all(line in info for line in ready)
+
+    eventually(f"the Redis replica at port {port} is synchronized", is_synchronized, every_s=0.1)

@@ -18,8 +18,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import clusters
-import servers
-from launcher import end_on_signals, eventually
+from launcher import ROOT, end_on_signals
 from usage_rows import BATCH, CONNECTIONS, send
 
 CAP = 100_000_000
@@ -104,22 +103,18 @@ def measure(url: str, tenants: int, rounds: int) -> None:
         sys.exit("polling more than doubled the p99")
 
 
-def leader_url(cluster: clusters.BenchCluster) -> str:
-    return str(eventually("the region has a leader", lambda: cluster.leader()[1]))
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--binary", type=Path, default=servers.ROOT / "target/release/ratequeue")
+    parser.add_argument("--binary", type=Path, default=ROOT / "target/release/ratequeue")
     parser.add_argument("--tenants", type=int, default=100_000)
     parser.add_argument("--rounds", type=int, default=4)
     parser.add_argument("--settle", type=int, default=70, help="seconds in which the new instances become idle")
     args = parser.parse_args()
     end_on_signals()
     with clusters.cluster(args.binary.resolve()) as cluster:
-        fill(leader_url(cluster), args.tenants)
+        fill(cluster.leader_url(), args.tenants)
         time.sleep(args.settle)
-        measure(leader_url(cluster), args.tenants, args.rounds)
+        measure(cluster.leader_url(), args.tenants, args.rounds)
 
 
 if __name__ == "__main__":

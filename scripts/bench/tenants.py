@@ -80,7 +80,7 @@ class Load:
     """Calls one resource of a cluster, for each tenant in turn."""
 
     def __init__(self, cluster: clusters.BenchCluster, resource: str) -> None:
-        self.url, self._pid, self._resource = (str(cluster.leader()[1]), cluster.pid, resource)
+        self.url, self._pid, self._resource = cluster.leader_url(), cluster.pid, resource
         self._lanes = itertools.cycle(f"tenant-{number}" for number in range(TENANTS))
         self.calls = 0
 

@@ -8,13 +8,10 @@ reports times, memory and terms. It fails if a sum is wrong, or if the read caus
 from __future__ import annotations
 
 import argparse
-import json
 import re
 import sys
 import time
-import urllib.error
 import urllib.parse
-import urllib.request
 import uuid
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -24,13 +21,12 @@ from typing import Any
 import clusters
 import idle_memory
 import servers
-from launcher import end_on_signals
+from launcher import ROOT, Client, end_on_signals, retry_until_ok
 
 ROWS_MAX = 1_000_000
 LANES = 1_000
 BATCH = 250
 CONNECTIONS = 4
-ATTEMPTS = 30
 RESOURCE = {
     "limits": {"slots": {"kind": "concurrency", "quota": LANES}},
     "prices": {"input": 2_500_000, "output": 10_000_000, "cache_read": 2_500_000},
@@ -41,27 +37,12 @@ USED = {"input": 300, "output": 100}
 SPEND = 1_750
 # Explicit, so that a run may span the end of a month.
 ALL_DAYS = {"from": "2000-01-01", "to": "9999-12-31"}
-OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def send(method: str, url: str, body: object = None) -> Any:
     """Sends a request, and retries it with the same key while it or one of its items gets a 503."""
-    headers = {"Content-Type": "application/json", "Idempotency-Key": uuid.uuid4().hex}
-    request = urllib.request.Request(url, None if body is None else json.dumps(body).encode(), headers, method=method)
-    for _ in range(ATTEMPTS):
-        try:
-            response = OPENER.open(request, timeout=60)
-        except urllib.error.HTTPError as error:
-            response = error
-        with response:
-            result = json.load(response)
-        problem = next((part for part in [result, *result.get("items", [])] if "code" in part), None)
-        if problem is None:
-            return result
-        if problem["status"] != 503:
-            break
-        time.sleep(0.5)
-    sys.exit(f"{method} {url} failed: {problem}")
+    origin, _, path = url.partition("/v1/")
+    return retry_until_ok(Client(origin).request, method, f"/v1/{path}", body, uuid.uuid4().hex)
 
 
 def metric(urls: list[str], name: str, wait_s: float = 1) -> dict[str, int]:
@@ -69,9 +50,9 @@ def metric(urls: list[str], name: str, wait_s: float = 1) -> dict[str, int]:
     time.sleep(wait_s)
     values: dict[str, int] = {}
     for url in urls:
-        with OPENER.open(f"{url}/metrics", timeout=60) as response:
-            for group, value in re.findall(rf'^{name}{{group="(\w+)"}} (\d+)', response.read().decode(), re.MULTILINE):
-                values[group] = max(values.get(group, 0), int(value))
+        text = Client(url).ok("GET", "/metrics")
+        for group, value in re.findall(rf'^{name}{{group="(\w+)"}} (\d+)', text, re.MULTILINE):
+            values[group] = max(values.get(group, 0), int(value))
     return values
 
 
@@ -119,10 +100,10 @@ def measure(cluster: clusters.BenchCluster, leases: int, settle_s: int) -> None:
 
     report("empty")
     start = time.monotonic()
-    fill(str(cluster.leader()[1]), leases)
+    fill(cluster.leader_url(), leases)
     report(f"filled with {leases:,} leases in {time.monotonic() - start:.1f} s")
     time.sleep(settle_s)
-    terms, leader = report(f"idle for {settle_s} s"), str(cluster.leader()[1])
+    terms, leader = report(f"idle for {settle_s} s"), cluster.leader_url()
     sums = read(leader)
     # A filter that nothing passes visits every resource in one request.
     read(leader, lane="absent")
@@ -138,7 +119,7 @@ def measure(cluster: clusters.BenchCluster, leases: int, settle_s: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--binary", type=Path, default=servers.ROOT / "target/release/ratequeue")
+    parser.add_argument("--binary", type=Path, default=ROOT / "target/release/ratequeue")
     parser.add_argument("--leases", type=int, default=ROWS_MAX + 5_000)
     parser.add_argument("--settle", type=int, default=130, help="seconds in which the nodes evict the ended leases")
     args = parser.parse_args()

@@ -4,6 +4,7 @@
 import argparse
 import pathlib
 
+import clusters
 import peers
 import servers
 import systems
@@ -18,9 +19,9 @@ def main():
 
     # What is seldom seen here is compiled for size, and every cluster beyond loopback is protected.
     for is_protected in (False, True):
-        with servers.cluster(binary, is_protected=is_protected) as cluster:
+        with clusters.cluster(binary, is_protected=is_protected) as cluster:
             for call in ("acquire", "release", "wait", "batch"):
-                servers.load(binary, "--call", call, *LOAD, *cluster.leader())
+                servers.load(binary, "--call", call, *LOAD, *cluster.leader_flags())
 
     # The bundled clients send idempotency keys, and most resources have rate limits.
     for grants in ("committed", "fast"):
@@ -30,7 +31,7 @@ def main():
 
     # What others are compared with is to be as fast as it can.
     with peers.null(binary) as null:
-        servers.load(binary, "--call", "null", *LOAD, *null.leader())
+        servers.load(binary, "--call", "null", *LOAD, "--url", null.url)
 
 
 if __name__ == "__main__":
