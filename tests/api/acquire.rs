@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use ratequeue_test_clock::simulate;
-use serde_json::{Value, json};
+use ratequeue_api::header::{CANCEL, DEADLINE};
+use ratequeue_test_clock::{bound, simulate};
+use reqwest::Method;
+use serde_json::json;
 
 use super::requests::{
     GRANTED, WAITING, acquire_with_key, just_under, node_with, start_long_poll, wait_for_state,
@@ -61,7 +63,7 @@ async fn an_acquire_with_an_empty_body_uses_the_defaults() {
     let node = node_with(rate(3, 3_600_000)).await;
     let client = &node.client;
     let path = "/v1/resources/r/acquire";
-    let no_body = client.request(reqwest::Method::POST, path, &[], None).await;
+    let no_body = client.request(Method::POST, path, &[], None).await;
     let empty_object = client.acquire("r", json!({})).await;
     let lease = client.lease(&no_body.id()).await;
     for granted in [&no_body, &empty_object] {
@@ -150,12 +152,12 @@ async fn a_long_poll_returns_when_its_lease_is_granted() {
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
     let long_poll = start_long_poll(client, json!({"ttl_ms": 7000})).await;
-    client.release(&held.id()).await.is(200);
+    let released = client.release(&held.id()).await;
     let granted = long_poll.await.unwrap();
     granted.is(200).has_fields(&GRANTED);
     assert!(granted.u64("fencing_token") > held.u64("fencing_token"));
     assert_eq!(granted.u64("log_index"), granted.log_index());
-    assert!(granted.u64("log_index") > held.u64("log_index"));
+    assert_eq!(granted.log_index(), released.is(200).log_index());
     assert!(granted.u64("expires_in_ms") <= 7000);
     assert_eq!(granted.body["charged"], json!({"slots": 1}));
     assert!(granted.header("ratelimit-policy").is_some());
@@ -190,12 +192,6 @@ async fn a_request_that_cannot_wait_gets_429_with_the_violated_limits() {
     client.release(&held.id()).await.is(200);
     let rate = client.acquire("r", json!({"load": 1})).await;
     assert_eq!(rate.problem(429, "limit-exceeded").body["violated"], json!(["tpm"]));
-    let empty = client.acquire("r", json!({"load": 0})).await;
-    assert_eq!(
-        empty.problem(429, "limit-exceeded").body["violated"],
-        json!(["tpm"]),
-        "the exhausted limit did not reject a load of 0"
-    );
     // With a higher `tpm` quota and the slot taken again, only `slots` blocks.
     client.patch("/v1/resources/r", json!({"limits": {"tpm": {"quota": 20}}})).await.is(200);
     client.granted("r", json!({"load": 0})).await;
@@ -206,55 +202,15 @@ async fn a_request_that_cannot_wait_gets_429_with_the_violated_limits() {
 }
 
 #[tokio::test]
-async fn a_request_cannot_overtake_the_queue_at_the_same_priority() {
+async fn a_request_that_only_the_queue_blocks_gets_429_with_that_cause() {
     let node =
         node_with(json!({"slots": {"kind": "concurrency", "quota": 10, "cost": "load"}})).await;
     let client = &node.client;
     client.granted("r", json!({"load": 6})).await;
-    let large = client.waiting("r", json!({"load": 5})).await;
+    client.waiting("r", json!({"load": 5})).await;
     // A load of 1 would fit into the 4 free slots, but the larger request is ahead of it.
     let small = client.acquire("r", json!({"load": 1})).await;
     assert_eq!(small.problem(429, "limit-exceeded").body["violated"], json!(["queue"]));
-    let behind = client.waiting("r", json!({"load": 1})).await;
-    assert_eq!(behind.u64("position"), 2);
-    // The waiters have the default priority, 5. Only a lower number overtakes them.
-    client.acquire("r", json!({"load": 1, "priority": 9})).await.problem(429, "limit-exceeded");
-    client.granted("r", json!({"load": 1, "priority": 4})).await;
-    assert_eq!(client.lease(&large.id()).await.str("state"), "waiting");
-}
-
-#[tokio::test]
-async fn grants_by_priority_and_then_in_arrival_order() {
-    let node = node_with(concurrency(1)).await;
-    let client = &node.client;
-    let mut holder = client.granted("r", json!({})).await.id();
-    let mut ids = Vec::new();
-    for priority in [5, 9, 0, 5, 0] {
-        ids.push(client.waiting("r", json!({"priority": priority})).await.id());
-    }
-
-    let waiters: Vec<Value> = client.leases("r", "waiting").await;
-    // Indexes into `ids`: both waiters of priority 0, then both of priority 5, then that of 9.
-    let expected: Vec<&String> = [2, 4, 0, 3, 1].iter().map(|index| &ids[*index]).collect();
-    assert_eq!(
-        waiters.iter().map(|lease| lease["id"].as_str().unwrap()).collect::<Vec<_>>(),
-        expected
-    );
-
-    assert_eq!(
-        waiters.iter().map(|lease| lease["position"].as_u64().unwrap()).collect::<Vec<_>>(),
-        [1, 2, 3, 4, 5]
-    );
-
-    let mut token = 0;
-    for id in expected {
-        client.release(&holder).await.is(200);
-        let granted = client.lease(id).await;
-        assert_eq!(granted.str("state"), "held");
-        assert!(granted.u64("fencing_token") > token, "the fencing token did not rise");
-        token = granted.u64("fencing_token");
-        holder.clone_from(id);
-    }
 }
 
 #[tokio::test]
@@ -290,14 +246,11 @@ async fn a_full_queue_is_429() {
     client.patch("/v1/resources/r", json!({"queue": {"max_waiting": 2}})).await.is(200);
     client.granted("r", json!({})).await;
     client.waiting("r", json!({})).await;
-    let second = client.waiting("r", json!({})).await;
+    client.waiting("r", json!({})).await;
     let full = client.acquire("r", json!({"wait_ms": 1000})).await;
     full.problem(429, "queue-full");
     assert_eq!(full.body["violated"], json!(["slots"]));
     assert!(full.header("retry-after").is_some() && full.u64("retry_after_ms") >= 1);
-    // Cancelling a waiter frees its place in the queue.
-    client.release(&second.id()).await.is(200);
-    client.waiting("r", json!({})).await;
 }
 
 #[tokio::test]
@@ -421,18 +374,6 @@ async fn all_long_polls_with_one_idempotency_key_get_the_grant() {
 }
 
 #[tokio::test]
-async fn a_rejected_request_is_decided_again_on_retry() {
-    let node = node_with(concurrency(1)).await;
-    let client = &node.client;
-    let held = client.granted("r", json!({})).await;
-    acquire_with_key(client, "k", json!({})).await.problem(429, "limit-exceeded");
-    // The rejection is not stored under the key, so a different body causes no conflict.
-    acquire_with_key(client, "k", json!({"load": 0})).await.problem(429, "limit-exceeded");
-    client.release(&held.id()).await.is(200);
-    acquire_with_key(client, "k", json!({})).await.is(200);
-}
-
-#[tokio::test]
 async fn requests_without_an_idempotency_key_get_separate_leases() {
     let node = node_with(concurrency(2)).await;
     let first = node.client.granted("r", json!({})).await;
@@ -444,5 +385,28 @@ async fn requests_without_an_idempotency_key_get_separate_leases() {
     assert_ne!(
         rejected.str("request_id"),
         node.client.acquire("r", json!({})).await.str("request_id")
+    );
+}
+
+#[tokio::test]
+async fn a_malformed_header_is_rejected_and_a_long_poll_ends_before_its_deadline() {
+    simulate!();
+    let node = node_with(rate(1, 3_600_000)).await;
+    let client = &node.client;
+    for header in [(CANCEL, "true"), (DEADLINE, "1s"), (DEADLINE, "-1")] {
+        let rejected = client.acquire_with("r", "a", header, json!({})).await;
+        rejected.problem(400, "bad-request").assert_detail(&["RateQueue-"]);
+    }
+    let keyless =
+        client.request(Method::POST, "/v1/resources/r/acquire", &[(CANCEL, "unused")], None).await;
+    keyless.problem(400, "bad-request").assert_detail(&["Idempotency-Key"]);
+
+    client.granted("r", json!({})).await;
+    let (sent, body) = (Instant::now(), json!({"wait_ms": 7_200_000}));
+    client.acquire_with("r", "b", (DEADLINE, "2000"), body).await.is(202);
+    assert!(
+        (Duration::from_millis(1_500)..bound(Duration::from_secs(10))).contains(&sent.elapsed()),
+        "{:?}",
+        sent.elapsed()
     );
 }

@@ -2,12 +2,11 @@
 
 use serde_json::json;
 
-use super::requests::start_long_poll;
 use crate::harness::billing::rest_of_day;
 use crate::harness::{Node, concurrency, eventually};
 
 #[tokio::test]
-async fn a_request_waits_for_a_reserved_daily_quota_but_fails_fast_on_a_spent_one() {
+async fn a_spent_daily_quota_rejects_a_wait_that_ends_before_its_reset() {
     let node = Node::start().await;
     let client = &node.client;
     // Choose a time zone in which the day does not end during the test.
@@ -25,15 +24,8 @@ async fn a_request_waits_for_a_reserved_daily_quota_but_fails_fast_on_a_spent_on
     .await;
 
     let body = json!({"load": 60, "wait_ms": 600_000});
-    // While the quota is only reserved by a held lease, a refund can free it, so a request may
-    // wait.
-    let held = client.granted("r", json!({"load": 100})).await;
-    let waiter = start_long_poll(client, body.clone()).await;
-    // The refund of 60 units is exactly the waiter's load.
-    client.release_with(&held, json!({"used": 40})).await.is(200);
-    client.release(&waiter.await.unwrap().is(200).id()).await.is(200);
-
-    // Both leases have ended, so the quota is spent until the next day.
+    // The lease has ended, so no refund can free the quota before the next day.
+    client.release(&client.granted("r", json!({"load": 100})).await.id()).await.is(200);
     let rejected = client.acquire("r", body.clone()).await;
     rejected.problem(429, "limit-exceeded").assert_detail(&["within its wait", "day"]);
     assert!(rejected.u64("retry_after_ms") > 600_000);

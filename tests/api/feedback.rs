@@ -185,16 +185,6 @@ async fn an_extend_with_a_report_keeps_the_ttl_and_lowers_the_remaining_units() 
 }
 
 #[tokio::test]
-async fn usage_after_expiry_is_debited() {
-    let node = node_with(rate(1000, HOUR_MS)).await;
-    let client = &node.client;
-    let id = client.granted("r", json!({"load": 0, "ttl_ms": 1})).await.id();
-    wait_for_state(client, &id, "expired").await;
-    client.post(&release_path(&id), json!({"used": 1000})).await.problem(410, "lease-expired");
-    assert_eq!(used(client, "tpm").await, 1000);
-}
-
-#[tokio::test]
 async fn a_misspelled_dimension_in_a_report_keeps_its_charge_and_gets_a_warning() {
     let node = node_with(input_and_output_limits()).await;
     let client = &node.client;

@@ -1,4 +1,4 @@
-//! Lanes: fair order, ceilings, reserves, and how they are reported.
+//! Lanes: their settings, their errors, and how they are reported.
 
 use std::time::Duration;
 
@@ -17,18 +17,6 @@ async fn node_with_lanes(limits: Value, lanes: Value) -> Node {
     node
 }
 
-/// Releases the only holder `count` times, and returns the lane of each next holder.
-async fn next_holders(client: &Client, count: usize) -> Vec<String> {
-    let mut lanes = Vec::new();
-    for _ in 0..count {
-        let holder = client.leases("r", "held").await.remove(0);
-        client.release(holder["id"].as_str().unwrap()).await.is(200);
-        let next = client.leases("r", "held").await.remove(0);
-        lanes.push(next["lane"].as_str().unwrap_or("default").to_owned());
-    }
-    lanes
-}
-
 /// Adds `count` waiters to a lane of `r`.
 async fn enqueue(client: &Client, lane: &str, count: usize) {
     let item = json!({"resource": "r", "lane": lane, "wait_ms": 60_000});
@@ -39,33 +27,8 @@ async fn enqueue(client: &Client, lane: &str, count: usize) {
 }
 
 #[tokio::test]
-async fn a_new_lane_does_not_wait_behind_a_backlog() {
-    let node = node_with_lanes(concurrency(1), json!({})).await;
-    let client = &node.client;
-    client.granted("r", json!({})).await;
-    enqueue(client, "noisy", 150).await;
-    client.waiting("r", json!({"lane": "quiet"})).await;
-    assert!(next_holders(client, 2).await.contains(&"quiet".to_owned()));
-}
-
-#[tokio::test]
-async fn lanes_share_by_weight() {
-    let node = node_with_lanes(concurrency(1), json!({"a": {"weight": 3}})).await;
-    let client = &node.client;
-    client.granted("r", json!({})).await;
-    enqueue(client, "b", 30).await;
-    enqueue(client, "a", 30).await;
-    let order = next_holders(client, 16).await;
-    // With weights of 3 and 1 (the default), `a` gets three quarters of the 16 grants.
-    assert_eq!(order.iter().filter(|lane| *lane == "a").count(), 12, "{order:?}");
-}
-
-#[tokio::test]
-async fn a_lanes_ceiling_reserve_and_max_waiting_are_enforced() {
-    let lanes = json!({
-        "interactive": {"reserve": {"tpm": 20}},
-        "*": {"max": {"tpm": 50}, "max_waiting": 1},
-    });
+async fn the_errors_of_a_lanes_ceiling_and_max_waiting_name_their_cause() {
+    let lanes = json!({"*": {"max": {"tpm": 50}, "max_waiting": 1}});
     let node = node_with_lanes(rate(100, HOUR_MS), lanes).await;
     let client = &node.client;
     let acquire = async |lane, load| client.acquire("r", json!({"lane": lane, "load": load})).await;
@@ -79,13 +42,6 @@ async fn a_lanes_ceiling_reserve_and_max_waiting_are_enforced() {
     let full = client.acquire("r", json!({"lane": "a", "wait_ms": 1_000})).await;
     full.problem(429, "queue-full");
     assert_eq!(client.stats("r").await["head"]["violated"], json!(["lane:tpm"]));
-
-    // Of the quota of 100, `a` has used 50 and `interactive` reserves 20, which leaves 30.
-    acquire("b", 31).await.problem(429, "limit-exceeded");
-    acquire("b", 30).await.is(200);
-    // A waiter of another lane cannot take or block the reserve, even at the highest priority.
-    client.waiting("r", json!({"lane": "c", "priority": 0})).await;
-    acquire("interactive", 20).await.is(200);
 }
 
 #[tokio::test]

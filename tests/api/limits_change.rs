@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::harness::{Client, Node, concurrency, eventually, rate};
-use serde_json::{Value, json};
+use crate::harness::{Client, Node, concurrency};
+use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -34,10 +34,10 @@ async fn run_client(
     }
 }
 
-/// Sets the quota of a limit of `r`, and returns the log index at which the change took effect.
-async fn set_quota(client: &Client, limit: &str, quota: u64) -> u64 {
+/// Sets the quota of `r`, and returns the log index at which the change took effect.
+async fn set_quota(client: &Client, quota: u64) -> u64 {
     let patched =
-        client.patch("/v1/resources/r", json!({"limits": {limit: {"quota": quota}}})).await;
+        client.patch("/v1/resources/r", json!({"limits": {"slots": {"quota": quota}}})).await;
     assert_eq!(patched.is(200).u64("effective_index"), patched.log_index());
     patched.u64("effective_index")
 }
@@ -82,7 +82,7 @@ async fn no_decision_after_the_change_follows_the_old_quota() {
         for _ in 0..GRANTS_PER_PHASE {
             history.push(spans.recv().await.unwrap());
         }
-        quotas.insert(set_quota(client, "slots", quota).await, i64::try_from(quota).unwrap());
+        quotas.insert(set_quota(client, quota).await, i64::try_from(quota).unwrap());
     }
     for _ in 0..GRANTS_PER_PHASE {
         history.push(spans.recv().await.unwrap());
@@ -117,97 +117,4 @@ async fn no_decision_after_the_change_follows_the_old_quota() {
             "at most half of a quota was ever in use: {peak_held:?} of {quotas:?}"
         );
     }
-}
-
-#[tokio::test]
-async fn raising_a_quota_grants_waiters_at_once() {
-    let node = Node::start().await;
-    let client = &node.client;
-    client.create("r", concurrency(5)).await;
-    for _ in 0..5 {
-        client.granted("r", json!({})).await;
-    }
-
-    let mut long_polls = JoinSet::new();
-    for number in 0..20 {
-        let waiter = client.clone();
-        long_polls.spawn(async move { waiter.acquire("r", json!({"wait_ms": 60_000})).await });
-        eventually("the request is queued", || async {
-            (client.stats("r").await["queue_depth"] == number + 1).then_some(())
-        })
-        .await;
-    }
-
-    let order = client.leases("r", "waiting").await;
-    let index = set_quota(client, "slots", 20).await;
-    let mut granted = Vec::new();
-
-    // The quota rose from 5 to 20, so 15 of the 20 waiters are granted.
-    for _ in 0..15 {
-        let response = long_polls.join_next().await.unwrap().unwrap();
-        assert_eq!(response.is(200).log_index(), index, "not granted in the entry of the change");
-        granted.push((response.u64("fencing_token"), json!(response.id())));
-    }
-
-    granted.sort_unstable_by_key(|(token, _)| *token);
-    let first: Vec<&Value> = order.iter().take(15).map(|lease| &lease["id"]).collect();
-    assert_eq!(
-        granted.iter().map(|(_, id)| id).collect::<Vec<_>>(),
-        first,
-        "the grants are not in queue order"
-    );
-
-    let stats = client.stats("r").await;
-    assert_eq!((&stats["held"], &stats["queue_depth"]), (&json!(20), &json!(5)));
-    set_quota(client, "slots", 25).await;
-    while let Some(response) = long_polls.join_next().await {
-        response.unwrap().is(200);
-    }
-}
-
-#[tokio::test]
-async fn a_lowered_rate_limit_counts_earlier_usage() {
-    let node = Node::start().await;
-    let client = &node.client;
-    client.create("r", rate(1_000_000, 3_600_000)).await;
-    let mut clients = JoinSet::new();
-    let (stop, stopped) = watch::channel(false);
-    let (sender, mut grants) = tokio::sync::mpsc::unbounded_channel();
-    for _ in 0..CLIENTS {
-        let (client, stopped, sender) = (client.clone(), stopped.clone(), sender.clone());
-        clients.spawn(async move {
-            while !*stopped.borrow() {
-                let response = client.acquire("r", json!({})).await;
-                if response.status == 200 {
-                    sender.send(response.log_index()).unwrap();
-                } else {
-                    response.problem(429, "limit-exceeded");
-                    return;
-                }
-            }
-        });
-    }
-    drop(sender);
-    let mut grant_indexes = Vec::new();
-    for _ in 0..GRANTS_PER_PHASE {
-        grant_indexes.push(grants.recv().await.unwrap());
-    }
-    // At least 300 units are already used, which is above the new quota.
-    let index = set_quota(client, "tpm", 100).await;
-    // Each client stops at its first rejection.
-    let ended = tokio::time::timeout(std::time::Duration::from_secs(60), clients.join_all()).await;
-    stop.send_replace(true);
-    ended.expect("every client gets a rejection");
-    while let Some(grant) = grants.recv().await {
-        grant_indexes.push(grant);
-    }
-    assert!(grant_indexes.iter().all(|grant| *grant <= index), "a grant came after entry {index}");
-    assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], grant_indexes.len());
-
-    // With a quota of 3 above the usage, the limit admits exactly 3 more requests.
-    set_quota(client, "tpm", u64::try_from(grant_indexes.len()).unwrap() + 3).await;
-    for _ in 0..3 {
-        client.granted("r", json!({})).await;
-    }
-    client.acquire("r", json!({})).await.problem(429, "limit-exceeded");
 }

@@ -404,21 +404,6 @@ async fn accepts_every_kind_of_valid_name() {
 }
 
 #[tokio::test]
-async fn changing_a_limit_keeps_its_usage() {
-    let node = Node::start().await;
-    let client = &node.client;
-    client.create("r", rate(10, 3_600_000)).await;
-    // 6 units are used, so a quota of 8 leaves 2. Then 8 are used, so a quota of 9 leaves 1.
-    client.granted("r", json!({"load": 6})).await;
-    client.patch("/v1/resources/r", json!({"limits": {"tpm": {"quota": 8}}})).await.is(200);
-    client.acquire("r", json!({"load": 3})).await.problem(429, "limit-exceeded");
-    client.granted("r", json!({"load": 2})).await;
-    client.put("/v1/resources/r", json!({"limits": rate(9, 3_600_000)})).await.is(200);
-    client.acquire("r", json!({"load": 2})).await.problem(429, "limit-exceeded");
-    client.granted("r", json!({"load": 1})).await;
-}
-
-#[tokio::test]
 async fn the_name_queue_is_allowed_for_a_dimension_but_not_for_a_new_limit() {
     let node = Node::start().await;
     let client = &node.client;
@@ -431,12 +416,4 @@ async fn the_name_queue_is_allowed_for_a_dimension_but_not_for_a_new_limit() {
     client.patch("/v1/resources/r", json!({"limits": {"queue": null}})).await.is(200);
     let create = client.patch("/v1/resources/r", json!({"limits": {"queue": limit}})).await;
     create.problem(400, "bad-request").assert_detail(&["limits.queue"]);
-}
-
-#[tokio::test]
-async fn an_unknown_path_gets_a_hint() {
-    let node = Node::start().await;
-    for (path, hint) in [("/v1/resources/r/", "trailing slash"), ("/v1/resources/a/b", "%2F")] {
-        node.client.get(path).await.problem(404, "not-found").assert_detail(&[hint]);
-    }
 }

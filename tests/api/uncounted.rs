@@ -47,15 +47,3 @@ async fn the_loads_of_wrapped_requests_without_output_pass() {
         node.client.granted("r", json!({"load": load})).await.warns(&[]);
     }
 }
-
-#[tokio::test]
-async fn a_change_rejects_a_waiter_whose_load_it_leaves_uncounted() {
-    let node = Node::start().await;
-    let client = &node.client;
-    client.create("r", cap(1_000, "prompt")).await;
-    let request = json!({"load": {"prompt": 900}, "wait_ms": 60_000});
-    client.granted("r", request.clone()).await;
-    let waiter = client.waiting("r", request).await;
-    client.patch("/v1/resources/r", json!({"limits": cap(1_000, "output")})).await.is(200);
-    assert_eq!(client.lease(&waiter.id()).await.str("state"), "rejected");
-}

@@ -3,7 +3,7 @@
 
 use serde_json::json;
 
-use crate::harness::{Node, concurrency, eventually};
+use crate::harness::{Node, concurrency};
 
 #[tokio::test]
 async fn an_unknown_resource_is_404_on_every_route() {
@@ -117,25 +117,4 @@ async fn rejected_requests_do_not_change_the_state() {
         client.post_idempotent("/v1/resources/r/acquire", "k", load).await.is(200).id(),
         held.id()
     );
-}
-
-#[tokio::test]
-async fn ended_leases_cannot_be_extended() {
-    let node = Node::start().await;
-    let client = &node.client;
-    client.create("r", concurrency(1)).await;
-    let released = client.granted("r", json!({})).await.id();
-    let first = client.release(&released).await;
-    assert_eq!(client.release(&released).await.is(200).body, first.body);
-    client.extend(&released, json!({})).await.problem(409, "lease-not-held");
-
-    let expired = client.granted("r", json!({"ttl_ms": 50})).await.id();
-    eventually("the lease expires", || async {
-        (client.lease(&expired).await.str("state") == "expired").then_some(())
-    })
-    .await;
-    client.extend(&expired, json!({"ttl_ms": 60000})).await.problem(410, "lease-expired");
-    client.release(&expired).await.problem(410, "lease-expired");
-    assert_eq!(client.stats("r").await["held"], 0);
-    client.granted("r", json!({})).await;
 }

@@ -120,7 +120,7 @@ async fn a_resource_that_was_read_can_be_put_back() {
 #[tokio::test]
 async fn the_error_for_a_trailing_slash_mentions_it() {
     let node = Node::start().await;
-    for path in ["/v1/resources/", "/v1/resources/r/acquire/", "/v1/keys/"] {
+    for path in ["/v1/resources/", "/v1/resources/r/", "/v1/resources/r/acquire/", "/v1/keys/"] {
         let response = node.client.post(path, json!({})).await;
         // The error must not also give the hint for a slash within a name, which is `%2F`.
         assert!(

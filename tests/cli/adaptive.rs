@@ -1,17 +1,13 @@
 //! Adaptive resources: defining them, and how commands show the pace.
 
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
-use super::{assert_exit, assert_stderr, run_cli, run_with_stdin};
+use super::{assert_exit, assert_stderr, cli, run_with_stdin};
 use crate::harness::{Client, Node, Terminal, program_in_session, ratequeue_command};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
-
-async fn cli(client: &Client, line: &str) -> Output {
-    run_cli(client, &line.split(' ').collect::<Vec<_>>()).await
-}
 
 async fn get_resource(client: &Client, name: &str) -> Value {
     client.get(&format!("/v1/resources/{name}")).await.is(200).body.clone()

@@ -1,14 +1,9 @@
-//! Tests of a node's data directory: what survives a crash, and who can read it.
-
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+//! The restart of a node that cannot reach the others.
 
 use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use crate::cluster::Cluster;
-use crate::harness::{Start, concurrency};
 
 #[tokio::test]
 async fn the_last_key_change_survives_a_crash_without_a_global_quorum() {
@@ -34,27 +29,4 @@ async fn the_last_key_change_survives_a_crash_without_a_global_quorum() {
         cluster.node(1).ready().await;
         assert_eq!(reader.get("/v1/keys/self").await.is_success(), !revokes);
     }
-}
-
-/// Checks the modes of `path` and of everything below it, and returns the number of files.
-fn count_private_files(path: &Path) -> usize {
-    let metadata = fs::metadata(path).unwrap();
-    let expected = if metadata.is_dir() { 0o700 } else { 0o600 };
-    assert_eq!(metadata.permissions().mode() & 0o777, expected, "{}", path.display());
-    if metadata.is_file() {
-        return 1;
-    }
-    fs::read_dir(path).unwrap().map(|entry| count_private_files(&entry.unwrap().path())).sum()
-}
-
-#[tokio::test]
-async fn only_the_owner_can_read_the_data_directory() {
-    simulate!();
-    let start = Start::dev().after("umask 022");
-    let data = start.test_dir().path().join("new");
-    let mut node = start.data(&data).run().await;
-    node.client.create("r", concurrency(1)).await;
-    node.stop().await;
-    // The lower bound only ensures that the check has seen the files of a running node.
-    assert!(count_private_files(&data) >= 7);
 }

@@ -1,6 +1,8 @@
-//! An API key is shown once, and appears in nothing that the node writes afterwards.
+//! An API key is shown once, and appears in nothing that the node writes afterwards. Only its
+//! owner can read the data directory.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use ratequeue_test_clock::simulate;
@@ -197,4 +199,27 @@ async fn the_first_key_may_come_from_a_file() {
     }
     // The secret starts at offset 20 of the key. This part of it is in the truncated key too.
     assert!(!start.stderr().contains(&key[20..60]), "{}", start.stderr());
+}
+
+/// Checks the modes of `path` and of everything below it, and returns the number of files.
+fn count_private_files(path: &Path) -> usize {
+    let metadata = fs::metadata(path).unwrap();
+    let expected = if metadata.is_dir() { 0o700 } else { 0o600 };
+    assert_eq!(metadata.permissions().mode() & 0o777, expected, "{}", path.display());
+    if metadata.is_file() {
+        return 1;
+    }
+    fs::read_dir(path).unwrap().map(|entry| count_private_files(&entry.unwrap().path())).sum()
+}
+
+#[tokio::test]
+async fn only_the_owner_can_read_the_data_directory() {
+    simulate!();
+    let start = Start::dev().after("umask 022");
+    let data = start.test_dir().path().join("new");
+    let mut node = start.data(&data).run().await;
+    node.client.create("r", concurrency(1)).await;
+    node.stop().await;
+    // The lower bound only ensures that the check has seen the files of a running node.
+    assert!(count_private_files(&data) >= 7);
 }

@@ -1,9 +1,7 @@
 //! Cleanups by key, for resources of the node's own region, of another one, and with fast grants.
 
-use std::time::Duration;
-
 use ratequeue_api::header::{CANCEL, DEADLINE};
-use ratequeue_test_clock::{bound, simulate};
+use ratequeue_test_clock::simulate;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -75,27 +73,4 @@ async fn a_cleanup_finds_a_fast_grant_and_its_marker_stops_one() {
 
     process.stop().await;
     assert_success(&run(&["verify-log", "--data", process.data().to_str().unwrap()], &[]).await);
-}
-
-#[tokio::test]
-async fn a_malformed_header_is_rejected_and_a_long_poll_ends_before_its_deadline() {
-    simulate!();
-    let node = Node::start().await;
-    let node = &node.client;
-    node.create("r", rate(1, 3_600_000)).await;
-    for header in [(CANCEL, "true"), (DEADLINE, "1s"), (DEADLINE, "-1")] {
-        let rejected = node.acquire_with("r", "a", header, json!({})).await;
-        rejected.problem(400, "bad-request").assert_detail(&["RateQueue-"]);
-    }
-    let keyless = node.request(Method::POST, "/v1/resources/r/acquire", &[UNUSED], None).await;
-    keyless.problem(400, "bad-request").assert_detail(&["Idempotency-Key"]);
-
-    node.granted("r", json!({})).await;
-    let (sent, body) = (std::time::Instant::now(), json!({"wait_ms": 7_200_000}));
-    node.acquire_with("r", "b", (DEADLINE, "2000"), body).await.is(202);
-    assert!(
-        (Duration::from_millis(1_500)..bound(Duration::from_secs(10))).contains(&sent.elapsed()),
-        "{:?}",
-        sent.elapsed()
-    );
 }
