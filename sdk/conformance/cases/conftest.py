@@ -115,6 +115,24 @@ def auth_node(tmp_path_factory):
         yield node
 
 
+@pytest.fixture(scope="session")
+def auth_admin(auth_node):
+    with closing(Admin(auth_node.url, auth_node.admin_key)) as admin:
+        yield admin
+
+
+@pytest.fixture(scope="session")
+def tls_node(tmp_path_factory):
+    """A real node that requires TLS."""
+    with nodes.with_tls(tmp_path_factory.mktemp("tls")) as node:
+        yield node
+
+
+@pytest.fixture
+def gateway(scripted, node):
+    return scripted.gateway(node.url)
+
+
 @pytest.fixture
 def client(worker, node):
     return Client(worker, node.url)

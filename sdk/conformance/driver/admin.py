@@ -30,6 +30,9 @@ class Admin:
         self.request("PUT", f"/resources/{quote(name, safe='')}", definition)
         return name
 
+    def patch(self, name: str, **changes: Any) -> None:
+        self.request("PATCH", f"/resources/{quote(name, safe='')}", changes)
+
     def create(self, slots: int = 1, **definition: Any) -> str:
         """Creates a resource with a new name that ends in `/m`, and returns that name. By default it has only slots."""
         limits = {"slots": {"kind": "concurrency", "quota": slots}}

@@ -50,6 +50,18 @@ class Lease(_Remote):
         """Ends the block, which releases the lease."""
         self.start_leave().result()
 
+    def fail(self) -> None:
+        """Raises an error in the block, which arrives here as a `Failure`."""
+        self.worker.run("leave", on=self.handle, raises=True)
+
+    def release_with(self, **feedback: Any) -> None:
+        """Ends the block, and has the release carry the feedback. Python defers it, and the others pass it."""
+        if self.worker.language == "python":
+            self.call("feedback", defer=True, **feedback)
+        else:
+            self.call("release", **feedback)
+        self.leave()
+
     def __enter__(self) -> Lease:
         return self
 
@@ -79,9 +91,13 @@ class Client(_Remote):
     def acquire(self, resource: Any, **options: Any) -> Lease:
         return self.start_acquire(resource, **options).result()
 
-    def try_acquire(self, resource: Any, **options: Any) -> Lease | None:
-        fields = {"on": self.handle, "resource": resource, "options": options, "try": True}
+    def try_acquire(self, resource: Any, enclosing: Json | None = None, **options: Any) -> Lease | None:
+        fields = {"on": self.handle, "resource": resource, "options": options, "enclosing": enclosing, "try": True}
         return self.worker.start("acquire", lambda id_, it: it and self._lease(id_, it), **fields).result()
+
+    def first(self, method: str, *args: Any, **options: Any) -> Any:
+        """Calls a method that returns an iterator, and reads only its first item."""
+        return self.worker.run("call", on=self.handle, method=method, args=args, options=options, first=True)
 
     def close(self) -> None:
         self.call("close")

@@ -104,6 +104,7 @@ def as_done(commands: Iterable[Pending[_T]]) -> Iterator[Pending[_T]]:
 class Worker:
     def __init__(self, name: str, variables: Mapping[str, str]) -> None:
         self.name = name
+        self.language = "python" if name in PYTHON else name
         self.warnings: list[str] = []
         self._ids = itertools.count(1)
         self._replies: dict[int, Future[Json]] = {}
@@ -143,17 +144,6 @@ class Worker:
 
     def run(self, op: str, /, **fields: Any) -> Any:
         return self.start(op, lambda _, result: result, **fields).result()
-
-    @contextmanager
-    def together(self) -> Iterator[None]:
-        """Sends the commands that start in this block at once, so that an event loop runs them in one iteration."""
-        assert self.process.stdin
-        self._is_collecting = True
-        try:
-            yield
-        finally:
-            self._is_collecting = False
-            self.process.stdin.flush()
 
     def set_variables(self, **variables: str) -> None:
         """Sets environment variables for the clients that are created from now on, until the reset."""

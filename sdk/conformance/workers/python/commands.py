@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import os
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import Future
 from contextlib import nullcontext, suppress
@@ -12,6 +13,7 @@ from typing import Any
 
 import ratequeue
 import ratequeue.aio
+from deployments import Pool
 from libraries import Http
 from messages import Json, argument, emit, error_fields, keywords, lease_fields
 from runtimes import Asyncio, Blocking, items, settled
@@ -19,6 +21,7 @@ from runtimes import Asyncio, Blocking, items, settled
 _METHODS = {"resources.stats": "stats", "resources.leases": "leases"}
 """The methods whose names differ from TypeScript's."""
 _NO_REPLY = object()
+_VARIABLES = set(os.environ)
 
 
 @dataclass
@@ -71,8 +74,10 @@ class Commands:
     async def read(self, _: Json, block: Block) -> Json:
         return lease_fields(block.lease)
 
-    async def leave(self, _: Json, block: Block) -> None:
-        if not block.leaving.done():
+    async def leave(self, command: Json, block: Block) -> None:
+        if command.get("raises"):
+            block.leaving.set_exception(RuntimeError("the work has failed"))
+        elif not block.leaving.done():
             block.leaving.set_result(None)
         await self._runtime.wait(block.left)
 
@@ -86,6 +91,8 @@ class Commands:
             name = "aclose"
         args = list(map(argument, command["args"]))
         result = await settled(attrgetter(name)(target)(*args, **keywords(command["options"])))
+        if command.get("first"):
+            return await anext(result) if self._runtime.is_async else next(result)
         return [item async for item in items(result)] if isinstance(result, Iterator | AsyncIterator) else result
 
     async def limit(self, command: Json, client: Any) -> None:
@@ -96,6 +103,13 @@ class Commands:
                 ratequeue.install({command["install"]: resource}, client=client, **options)
             else:
                 http.client = ratequeue.wrap(http.client, resource, client=client, **options)
+
+    async def install(self, command: Json, client: Any) -> None:
+        http = self._objects[command["id"]] = Http(command["library"])
+        http.installation = ratequeue.install(command["table"], client=client, **keywords(command["options"]))
+
+    async def uninstall(self, _: Json, http: Http) -> None:
+        http.installation.uninstall()
 
     async def send(self, command: Json, http: Http) -> Json:
         response = self._objects[command["id"]] = await http.send(command)
@@ -108,8 +122,17 @@ class Commands:
     async def discard(self, _: Json, response: Any) -> None:
         await response.close()
 
+    async def pool(self, command: Json, client: Any) -> None:
+        self._objects[command["id"]] = Pool(command, client, self._runtime.is_async)
+
+    async def request(self, command: Json, pool: Pool) -> Json:
+        return await pool.request(command)
+
     async def cancel(self, command: Json, _: Any) -> None:
         self._runtime.cancel(command["on"])
+
+    async def setenv(self, command: Json, _: None) -> None:
+        os.environ.update(command["variables"])
 
     async def reset(self, command: Json, _: None) -> None:
         import process_state  # It imports pytest, which a fresh worker does not need.
@@ -118,8 +141,10 @@ class Commands:
         while self._objects:
             _id, target = self._objects.popitem()
             with suppress(ratequeue.RateQueueError, KeyboardInterrupt, asyncio.CancelledError):
-                if isinstance(target, Block):
-                    await self.leave(command, target)
-                else:
+                if not isinstance(target, Block):
                     await settled(target.aclose() if hasattr(target, "aclose") else target.close())
+                elif not target.left.done():
+                    await self.leave(command, target)
         process_state.reset()
+        for name in os.environ.keys() - _VARIABLES:
+            del os.environ[name]

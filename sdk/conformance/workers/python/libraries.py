@@ -12,11 +12,14 @@ _CLASSES = {"httpx": ("httpx", "Client"), "async-httpx": ("httpx2", "AsyncClient
 
 
 class Http:
+    installation: Any
+
     def __init__(self, library: str) -> None:
         self._library = library
         module, name = _CLASSES[library]
-        # Loading the system's certificates would take longer than most cases.
-        settings = {} if library == "requests" else {"verify": False, "timeout": None}
+        # Loading the system's certificates would take longer than most cases. On the virtual clock, Ctrl-C interrupts
+        # only a read that has a timeout.
+        settings = {} if library == "requests" else {"verify": False, "timeout": 3600}
         self.client = getattr(importlib.import_module(module), name)(**settings)
 
     async def send(self, command: Json) -> "Response":

@@ -19,7 +19,7 @@ _LEASE = (
     *("id", "resource", "lane", "charged", "waited", "degraded", "fast"),
     *("budgets", "limits", "over_budget", "spend", "expires_in", "released"),
 )
-_OPTIONS = {"url": "base_url"}
+_OPTIONS = {"url": "base_url", "for": "duration"}
 """The options whose names differ, apart from the unit."""
 _output = threading.RLock()
 
@@ -90,6 +90,8 @@ def _callback(description: Json) -> Callable[..., Any]:
         emit(callback=description["callback"], args=args)
         if description["raises"]:
             raise RuntimeError("the callback has failed")
+        if prices := description["prices"]:
+            return sum(price * args[1][unit] for unit, price in prices.items()) / 10**6
         return description["returns"]
 
     return call

@@ -98,7 +98,6 @@ impl Objects {
             }
             "check" => {}
             "report" => report = report.used(from_value(argument.clone()).unwrap()),
-            "extend" => drop(held.report(&Report::default()).await.map_err(failure)?),
             "release" => {
                 let released = held.release_with(&with_feedback(report, options)).await;
                 return released.map(|_| Value::Null).map_err(failure);
@@ -159,8 +158,15 @@ fn with_feedback(mut report: Report, options: &Value) -> Report {
 fn connect(options: &Value) -> Result<Client, ClientError> {
     let api_key = options["api_key"].as_str().map(|key| Secret::new(key.to_owned()));
     let retry_timeout = millis(&options["retry_timeout_ms"]).unwrap_or(RETRY_TIMEOUT);
-    let client = Client::new(options["url"].as_str().unwrap(), api_key, retry_timeout)?;
-    Ok(client.with_warning_handler(|warning| emit(&json!({"warning": warning}))))
+    let mut client = Client::new(options["url"].as_str().unwrap(), api_key, retry_timeout)?
+        .with_warning_handler(|warning| emit(&json!({"warning": warning})));
+    if let Some(file) = options["api_key"].as_str().and_then(|key| key.strip_prefix('@')) {
+        client = client.with_api_key_file(file.as_ref())?;
+    }
+    if let Some(file) = options["ca"].as_str() {
+        client = client.with_ca(file.as_ref())?;
+    }
+    Ok(client)
 }
 
 fn start(client: &Client, resource: &Value, options: &Value) -> Acquisition {

@@ -9,6 +9,7 @@ interface Callback {
   callback: number;
   returns: unknown;
   raises: boolean;
+  prices: Record<string, number> | null;
 }
 
 const LEASE = [
@@ -21,6 +22,7 @@ export const camelCase = (name: string) => name.replace(/_([a-z])/g, (_, letter)
 
 function encode(_key: string, value: unknown): unknown {
   if (typeof value !== "object" || value === null || Array.isArray(value)) return value ?? null;
+  if (value instanceof Headers) return Object.fromEntries(value);
   return Object.fromEntries(Object.entries(value).map(([name, field]) => [snakeCase(name), field]));
 }
 
@@ -50,12 +52,17 @@ export function errorFields(error: Error): Fields {
   return { kind, message: error.stack };
 }
 
+function priceOf(units: Record<string, number>, prices: Record<string, number>): number {
+  return Object.entries(prices).reduce((sum, [unit, price]) => sum + price * (units[unit] ?? 0), 0) / 1e6;
+}
+
 export function argument(value: unknown): unknown {
   if (typeof value !== "object" || value === null || !("callback" in value)) return value;
-  const { callback, returns, raises } = value as Callback;
+  const { callback, returns, raises, prices } = value as Callback;
   return (...args: unknown[]) => {
     emit({ callback, args });
     if (raises) throw new Error("the callback has failed");
+    if (prices) return priceOf(args[1] as Record<string, number>, prices);
     return returns;
   };
 }

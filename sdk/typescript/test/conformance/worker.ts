@@ -5,10 +5,11 @@ import process from "node:process";
 import { createInterface } from "node:readline";
 import * as zlib from "node:zlib";
 import { type Fetch, type FetchTarget, type Installation, type Lease, RateQueue } from "../../src/index.js";
+import { openPool, type Pool, type PoolCommand } from "./deployments.js";
 import { type HttpRequest, library, type OpenResponse, send } from "./http.js";
 import { argument, camelCase, emit, errorFields, type Fields, leaseFields, optionsOf } from "./messages.js";
 
-interface Command extends HttpRequest {
+interface Command extends HttpRequest, PoolCommand {
   id: number;
   op: keyof typeof COMMANDS;
   on: number;
@@ -17,9 +18,13 @@ interface Command extends HttpRequest {
   enclosing?: Fields | null;
   resource: string;
   try?: boolean;
+  raises?: boolean;
+  first?: boolean;
+  variables: Record<string, string>;
   args: unknown[];
   library: string;
   install: string | false;
+  table: Record<string, string | null>;
   until: string | null;
   keeps: boolean;
 }
@@ -31,7 +36,7 @@ class Block {
 
   constructor(
     readonly lease: Lease,
-    readonly close: () => Promise<void>,
+    readonly close: (raises?: boolean) => Promise<void>,
   ) {}
 }
 
@@ -48,7 +53,8 @@ class Http {
   }
 }
 
-const objects = new Map<number, RateQueue | Block | Http | OpenResponse>();
+const objects = new Map<number, RateQueue | Block | Http | Pool | OpenResponse>();
+const VARIABLES = new Set(Object.keys(process.env));
 const aborts = new Map<number, AbortController>();
 
 function abortOf({ id }: Command, abort = new AbortController()): AbortController {
@@ -60,9 +66,10 @@ function acquire(command: Command, rq: RateQueue): Promise<Fields | null> {
   const options = { ...optionsOf(command.options), signal: abortOf(command).signal };
   return new Promise((granted, failed) => {
     const hold = (lease: Lease) =>
-      new Promise<void>((leave) => {
-        const close = () => {
-          leave();
+      new Promise<void>((leave, fail) => {
+        const close = (raises = false) => {
+          if (raises) fail(new Error("the work has failed"));
+          else leave();
           return left;
         };
         objects.set(command.id, new Block(lease, close));
@@ -77,7 +84,7 @@ function acquire(command: Command, rq: RateQueue): Promise<Fields | null> {
   });
 }
 
-async function call({ method, args, options }: Command, target: RateQueue | Block): Promise<unknown> {
+async function call({ method, args, options, first }: Command, target: RateQueue | Block): Promise<unknown> {
   const path = camelCase(method).split(".");
   const name = path.pop() ?? "";
   const owner = path.reduce<object>(
@@ -87,6 +94,7 @@ async function call({ method, args, options }: Command, target: RateQueue | Bloc
   const last = Object.keys(options).length > 0 ? [optionsOf(options)] : [];
   const result = await Reflect.apply(Reflect.get(owner, name), owner, [...args.map(argument), ...last]);
   if (!(result instanceof Object && Symbol.asyncIterator in result)) return result;
+  if (first) return (await (result as AsyncGenerator).next()).value;
   const items = [];
   for await (const item of result as AsyncIterable<unknown>) items.push(item);
   return items;
@@ -113,9 +121,13 @@ const COMMANDS = {
   },
   acquire,
   read: (_: Command, block: Block) => leaseFields(block.lease),
-  leave: (_: Command, block: Block) => block.close(),
+  leave: ({ raises }: Command, block: Block) => block.close(raises),
   call,
   limit,
+  async install({ id, library: name, table, options }: Command, rq: RateQueue) {
+    objects.set(id, new Http(await library(name), rq, rq.install(table, optionsOf(options))));
+  },
+  uninstall: (_: Command, http: Http) => http.close(),
   async send(command: Command, http: Http) {
     const response = await send(http.fetch, command, abortOf(command));
     objects.set(command.id, response);
@@ -127,12 +139,18 @@ const COMMANDS = {
     return command.keeps ? body.toString("base64") : "";
   },
   discard: (_: Command, response: OpenResponse) => response.close(),
+  async pool(command: Command, rq: RateQueue) {
+    objects.set(command.id, await openPool(command, rq));
+  },
+  request: (command: Command, pool: Pool) => pool.request(command, abortOf(command).signal),
   cancel: ({ on }: Command) => aborts.get(on)?.abort(),
   traits: () => ("zstdDecompressSync" in zlib ? [] : ["no-zstd"]),
+  setenv: ({ variables }: Command) => void Object.assign(process.env, variables),
   async reset() {
     for (const object of [...objects.values()].reverse()) await Promise.allSettled([object.close()]);
     objects.clear();
     aborts.clear();
+    for (const name of Object.keys(process.env)) if (!VARIABLES.has(name)) delete process.env[name];
   },
 };
 
@@ -146,9 +164,11 @@ async function run(command: Command): Promise<unknown> {
 }
 
 createInterface({ input: process.stdin }).on("line", (line) => {
-  const command: Command = JSON.parse(line);
-  run(command).then(
-    (result) => emit({ id: command.id, result }),
-    (error) => emit({ id: command.id, error: errorFields(error) }),
-  );
+  const commands: Command[] = [JSON.parse(line)].flat();
+  for (const command of commands) {
+    run(command).then(
+      (result) => emit({ id: command.id, result }),
+      (error) => emit({ id: command.id, error: errorFields(error) }),
+    );
+  }
 });
