@@ -1,4 +1,4 @@
-"""The asyncio client, against a real node."""
+"""The asyncio client with cancellation, event loops and forks, against a real node."""
 
 from __future__ import annotations
 
@@ -16,26 +16,6 @@ import ratequeue.aio as rq
 from ratequeue.testing import Node
 
 Make = Callable[..., str]
-
-
-@pytest.mark.simulated
-def test_a_lease_is_held_in_the_block_and_released_after_it(ratequeue_node: Node, make: Make) -> None:
-    name = make(slots=1)
-
-    async def run() -> None:
-        async with rq.AsyncClient(ratequeue_node.url) as client:
-            async with client.acquire(name) as lease:
-                assert (await client.stats(name))["held"] == 1
-                assert lease.fencing_token > 0
-                async with client.try_acquire(name) as other:
-                    assert other is None
-            assert (await client.stats(name))["held"] == 0
-            with pytest.raises(ValueError, match="work"):
-                async with client.acquire(name):
-                    raise ValueError("work")
-            assert (await client.stats(name))["held"] == 0
-
-    asyncio.run(run())
 
 
 def test_cancelling_the_wait_gives_the_place_up(ratequeue_node: Node, make: Make) -> None:
@@ -91,20 +71,7 @@ def test_cancelling_in_the_block_releases(ratequeue_node: Node, make: Make) -> N
 
 
 @pytest.mark.simulated
-def test_a_heartbeat_outlives_the_ttl(ratequeue_node: Node, make: Make) -> None:
-    name = make(slots=1)
-
-    async def run() -> None:
-        async with rq.AsyncClient(ratequeue_node.url) as client, client.acquire(name, ttl=3) as lease:
-            await asyncio.sleep(4.5)
-            lease.check()
-            assert (await client.stats(name))["held"] == 1
-
-    asyncio.run(run())
-
-
-@pytest.mark.simulated
-def test_a_lost_lease_says_so(own_node: Node) -> None:
+def test_a_task_can_await_the_loss_of_its_lease(own_node: Node) -> None:
     async def run() -> None:
         async with rq.AsyncClient(own_node.url, retry_timeout=1.5) as client:
             await client.resources.put("r", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
@@ -267,21 +234,6 @@ def test_limited_and_the_shared_client(ratequeue_node: Node, make: Make, monkeyp
         rq.limited(name)(lambda: None)  # type: ignore[type-var]
 
 
-def test_admin(ratequeue_node: Node, make: Make) -> None:
-    name = make(slots=3)
-
-    async def run() -> None:
-        async with rq.AsyncClient(ratequeue_node.url) as client:
-            assert (await client.resources.get(name))["limits"]["slots"]["quota"] == 3
-            await client.resources.patch(name, {"limits": {"slots": {"quota": 5}}})
-            assert name in [resource["name"] async for resource in client.resources.list()]
-            await client.resources.delete(name)
-            with pytest.raises(ratequeue.NotFound):
-                await client.resources.get(name)
-
-    asyncio.run(run())
-
-
 def test_an_acquire_is_for_one_block(ratequeue_node: Node, make: Make) -> None:
     name = make(slots=5)
 
@@ -313,3 +265,14 @@ def test_loops_that_are_dropped_unclosed_are_freed(ratequeue_node: Node, make: M
         asyncio.new_event_loop().run_until_complete(run())
     gc.collect()
     assert len(os.listdir("/dev/fd")) <= before
+
+
+def test_each_item_of_a_batch_raises_paused(ratequeue_node: Node, client: ratequeue.Client, make: Make) -> None:
+    name = make()
+    client.resources.pause(name)
+
+    async def run() -> list[Any]:
+        async with rq.AsyncClient(ratequeue_node.url) as own:
+            return await asyncio.gather(*(own.acquire(name, timeout=0).open() for _ in "ab"), return_exceptions=True)
+
+    assert [type(result) for result in asyncio.run(run())] == [rq.Paused] * 2

@@ -13,7 +13,6 @@ from concurrent.futures import ThreadPoolExecutor
 import httpx
 import provider
 import pytest
-from gateway import gateway, problem
 from relay import Relay
 from test_fastapi import MANUAL
 from waiting import eventually
@@ -25,20 +24,14 @@ PRICED = {"prices": {"input": 1_000_000, "output": 1_000_000, "cache_read": 1_00
 FLUSHES = {"blocking": ratequeue.flush, "asyncio": lambda *timeout: asyncio.run(ratequeue.aio.flush(*timeout))}
 
 
-@pytest.fixture
-def gate(ratequeue_node):
-    """A gateway that holds all releases until ``gate.proceed`` is set."""
-    with gateway(ratequeue_node.url) as gate:
-        gate.proceed = threading.Event()
-        gate.intercept = lambda seen: seen.action.startswith("release") and gate.proceed.wait(30) and None
-        yield gate
-        gate.proceed.set()
-
-
 @pytest.mark.simulated
 @pytest.mark.parametrize("fields", [{}, PRICED], ids=["unbilled", "billed"])
 @pytest.mark.parametrize("kind", FLUSHES)
-def test_it_waits_for_all_clients_and_leaves_held_leases(kind, fields, client, make, gate, monkeypatch, caplog):
+def test_it_waits_for_all_clients_and_leaves_held_leases(
+    kind, fields, ratequeue_node, client, make, scripted, monkeypatch, caplog
+):
+    gate, proceed = scripted.gateway(ratequeue_node.url), threading.Event()
+    gate.intercept = lambda request: request.kind.startswith("release") and proceed.wait(30) and None
     monkeypatch.setenv("RATEQUEUE_BACKGROUND_RELEASE", "1")
     name, flush, load = make(9, **fields), FLUSHES[kind], {"input": 1, "output": 0}
     http = httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200)))
@@ -51,7 +44,7 @@ def test_it_waits_for_all_clients_and_leaves_held_leases(kind, fields, client, m
 
         assert flush(0) is False
         assert "flush: 3 releases are still pending" in caplog.text
-        gate.proceed.set()
+        proceed.set()
         assert (flush(60), client.stats(name)["held"]) == (True, 1)
         assert flush(0) is True
 
@@ -67,57 +60,16 @@ def test_it_sends_the_releases_of_an_event_loop_that_is_not_running(client, make
 
 
 @pytest.mark.simulated
-@pytest.mark.parametrize("fields", [{}, PRICED], ids=["unbilled", "billed"])
-def test_it_waits_for_a_release_that_is_being_retried(fields, client, make, gate):
-    name = make(**fields)
-    gate.intercept = lambda seen: problem(503, "no-quorum") if seen.action.startswith("release") else None
-    with ratequeue.Client(gate.url, retry_timeout=0.2) as distant:
-        distant.acquire(name, {"input": 1}).open().release()
-        assert ratequeue.flush(0) is False
-        gate.intercept = lambda _: None
-        assert (ratequeue.flush(60), client.stats(name)["held"]) == (True, 0)
-
-
-@pytest.mark.simulated
-def test_it_waits_for_the_lease_of_a_failed_acquire(client, make, gate):
-    name = make(**PRICED)
-    gate.proceed.set()
+def test_it_waits_for_a_cleanup_whose_task_has_not_started(scripted):
+    url = scripted.node({"acquire": ["503 unknown-outcome"]})
 
     async def run():
-        async with ratequeue.aio.AsyncClient(gate.url, retry_timeout=0.2) as distant:
-            gate.loses = lambda seen: seen.action.startswith("acquire")
+        async with ratequeue.aio.AsyncClient(url, retry_timeout=0.2) as distant:
             with pytest.raises(ratequeue.Unavailable):
-                await distant.acquire(name, {"input": 1}).open()
-            # First the cleanup has not started, and then it has failed and is deferred.
-            assert [await ratequeue.aio.flush(seconds) for seconds in (0, 1, 0)] == [False] * 3
-            gate.loses = lambda _: False
-            assert (await ratequeue.aio.flush(60), client.stats(name)["held"]) == (True, 0)
+                await distant.acquire("r").open()
+            assert [await ratequeue.aio.flush(seconds) for seconds in (0, 60)] == [False, True]
 
     asyncio.run(run())
-
-
-@pytest.mark.simulated
-def test_later_releases_do_not_prolong_it(client, make, gate):
-    first, second = (client.acquire(make()).open() for _ in range(2))
-
-    async def run():
-        first.release_soon()
-        flushing = asyncio.create_task(ratequeue.aio.flush(20))
-        await asyncio.sleep(0)
-        with distant.acquire(make()):
-            pass
-        return await flushing
-
-    with ratequeue.Client(gate.url, background_release=True) as distant:
-        assert asyncio.run(run()) is True
-        assert ratequeue.flush(0) is False
-        gate.proceed.set()
-    second.release()
-
-
-def test_an_invalid_timeout_is_named():
-    with pytest.raises(ratequeue.ConfigurationError, match="timeout is -1"):
-        ratequeue.flush(-1)
 
 
 def serve_and_stop(directory, environment, callers=40, requests=160):

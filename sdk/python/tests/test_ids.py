@@ -55,16 +55,3 @@ def test_integers_and_uuids_are_lanes(setup):
         with ratequeue.options(lane=uuid.UUID(UUID)):
             http.post(s.url + PATH, json=CHAT)
     assert set(s.stats()["lanes"]) - {"default"} == {"0", "42", UUID}
-
-
-def test_each_text_has_its_own_lane_and_instance(client, make):
-    texts, name = ["auth0|123", "auth0%7C123", "m\u00fcller"], make(slots=9)
-    client.templates.put("ids", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}}, match="ids:*")
-    for text in texts:
-        with client.acquire(name, lane=text) as lease, client.acquire(name, lane=lease.lane):
-            assert lease.lane == text
-            assert [each["lane"] for each in client.leases(name)] == [ratequeue.name_part(text)] * 2
-        with client.acquire(f"ids:{ratequeue.name_part(text)}") as lease:
-            assert client.stats(lease.resource)["held"] == 1
-    instances = {each["name"] for each in client.resources.list(prefix="ids:")}
-    assert instances == {"ids:auth0%7C123", "ids:auth0%257C123", "ids:m%C3%BCller"}

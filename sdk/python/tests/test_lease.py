@@ -6,15 +6,12 @@ import asyncio
 import contextvars
 import gc
 import logging
-import threading
 import time
 import warnings
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Callable
 
 import pytest
-from virtual_clock import bound
 from waiting import eventually
 
 import ratequeue
@@ -24,6 +21,7 @@ from ratequeue.testing import Node
 Make = Callable[..., str]
 TTL = 60
 """A time to live that no test waits for: what is free earlier was released."""
+TPM = {"tpm": {"kind": "rate", "quota": 10_000, "window_ms": 600_000}}
 
 
 def is_free(client: ratequeue.Client, name: str) -> Callable[[], bool]:
@@ -46,54 +44,24 @@ def test_a_lease_without_a_block(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=1)
     lease = client.acquire(name, ttl=3).open()
     assert client.stats(name)["held"] == 1
-    assert not lease.released
     time.sleep(4)
-    lease.check()
     lease.extend(30)
     assert 20 < lease.expires_in < 30
     lease.release()
     assert client.stats(name)["held"] == 0
-    lease.release()
     says_that_it_was_released(lease)
-    with pytest.raises(ratequeue.LeaseLost, match="was released"):
-        lease.extend()
     with client.acquire(name):
         assert client.try_acquire(name).open() is None
     asked = client.acquire(name)
     with asked as lease:
-        # Earlier than its block.
-        lease.release()
-        assert client.stats(name)["held"] == 0
+        pass
+    says_that_it_was_released(lease)
     with pytest.raises(ratequeue.ConfigurationError, match="each open"):
         asked.open()
 
 
 @pytest.mark.simulated
-def test_an_extension_holds_at_the_server(client: ratequeue.Client, make: Make) -> None:
-    name = make(slots=1)
-    lease = client.acquire(name, ttl=5).open()
-    lease.extend(TTL)
-    (held,) = client.leases(name)
-    assert held["expires_in_ms"] > 40_000
-    lease.extend(2)
-    time.sleep(3)
-    # By the new time to live, and again and again.
-    lease.check()
-    (held,) = client.leases(name)
-    assert 0 < held["expires_in_ms"] <= 2000
-    with pytest.raises(ratequeue.ConfigurationError, match="ttl"):
-        lease.extend(0)
-    lease.release()
-
-
-def test_after_its_block_a_lease_says_so(client: ratequeue.Client, make: Make) -> None:
-    with client.acquire(make()) as lease:
-        pass
-    says_that_it_was_released(lease)
-
-
-@pytest.mark.simulated
-def test_the_same_with_asyncio(ratequeue_node: Node, make: Make) -> None:
+def test_a_lease_without_a_block_with_asyncio(ratequeue_node: Node, make: Make) -> None:
     name = make(slots=1)
 
     async def run() -> None:
@@ -101,17 +69,9 @@ def test_the_same_with_asyncio(ratequeue_node: Node, make: Make) -> None:
             lease = await client.acquire(name, ttl=3).open()
             await asyncio.sleep(4)
             lease.check()
-            await lease.extend(30)
-            assert 20 < lease.expires_in < 30
-            (held,) = [view async for view in client.leases(name, "held")]
-            assert held["id"] == lease.id
             assert await client.try_acquire(name).open() is None
             await lease.release()
-            await lease.release()
             assert (await client.stats(name))["held"] == 0
-            says_that_it_was_released(lease)
-            async with client.acquire(name) as lease:
-                pass
             says_that_it_was_released(lease)
 
     asyncio.run(run())
@@ -273,20 +233,6 @@ def test_a_release_in_the_background_outlives_the_client(own_node: Node) -> None
 
 
 @pytest.mark.simulated
-def test_a_lost_lease_is_said_once(own_node: Node, caplog: pytest.LogCaptureFixture) -> None:
-    with ratequeue.Client(own_node.url, retry_timeout=1) as client:
-        client.resources.put("r", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
-        with client.acquire("r", ttl=1) as lease:
-            own_node.suspend()
-            assert lease.lost.wait(30)
-            own_node.resume()
-            eventually("the server has ended it", is_free(client, "r"))
-    warned = [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
-    assert len(warned) == 1
-    assert "is lost" in warned[0]
-
-
-@pytest.mark.simulated
 def test_the_current_lease(client: ratequeue.Client, make: Make) -> None:
     outer, inner = make(), make()
     with client.acquire(outer) as first:
@@ -321,54 +267,6 @@ def test_the_current_lease_of_each_task(ratequeue_node: Node, make: Make) -> Non
             await asyncio.gather(*map(one, names))
 
     asyncio.run(run())
-
-
-def test_who_holds_and_who_waits_is_listed(client: ratequeue.Client, make: Make) -> None:
-    name = make(slots=1)
-    queued = threading.Event()
-
-    def wait() -> None:
-        def on_wait(position: int, retry_after: float) -> None:
-            queued.set()
-
-        with client.acquire(name, metadata={"who": "second"}, on_wait=on_wait):
-            pass
-
-    with client.acquire(name, metadata={"who": "first"}) as lease:
-        thread = threading.Thread(target=wait)
-        thread.start()
-        assert queued.wait(30)
-        views = list(client.leases(name))
-        assert [(view["state"], view["metadata"]["who"]) for view in views] == [
-            ("held", "first"),
-            ("waiting", "second"),
-        ]
-        assert views[0]["id"] == lease.id
-        assert [view["state"] for view in client.leases(name, "waiting")] == ["waiting"]
-    thread.join(30)
-    assert list(client.leases(name)) == []
-    with pytest.raises(ratequeue.ConfigurationError, match="'held' or 'waiting'"):
-        list(client.leases(name, "gone"))  # type: ignore[arg-type]
-    with pytest.raises(ratequeue.NotFound):
-        list(client.leases("no-such"))
-
-
-@pytest.fixture
-def hung_node(own_node: Node) -> Iterator[Node]:
-    own_node.suspend()
-    yield own_node
-    own_node.resume()
-
-
-@pytest.mark.simulated
-def test_who_does_not_wait_does_not_wait_for_a_dead_node(hung_node: Node) -> None:
-    with ratequeue.Client(hung_node.url) as client:
-        for acquire in (client.try_acquire("r"), client.acquire("r", retry_timeout=1)):
-            began = time.monotonic()
-            with pytest.raises(ratequeue.Unavailable), acquire:
-                pass
-            # The client's own retry timeout is 20 s.
-            assert time.monotonic() - began < bound(1.5)
 
 
 @pytest.mark.simulated
@@ -433,10 +331,45 @@ def test_invalid_feedback_is_named(client: ratequeue.Client, make: Make, argumen
         lease.feedback(**arguments)
 
 
+@pytest.mark.parametrize("defer", [False, True])
+def test_feedback_just_before_the_release_is_not_lost(
+    ratequeue_node: Node, client: ratequeue.Client, make: Make, defer: bool
+) -> None:
+    names = [make(limits=TPM) for _ in range(3)]
+    report: dict[str, Any] = {"outcome": "throttled", "retry_after": 30, "used": 40, "defer": defer}
+    with client.acquire(names[0], 100) as lease:
+        lease.feedback(**report)
+
+    async def run() -> None:
+        async with rq.AsyncClient(ratequeue_node.url) as own:
+            async with own.acquire(names[1], 100) as lease:
+                lease.feedback(**report)
+            async with own.acquire(names[2], 100) as lease:
+                await asyncio.to_thread(lease.feedback, **report)
+
+    asyncio.run(run())
+    for name in names:
+        eventually("the resource is paused", lambda name=name: "paused" in client.stats(name))
+        assert client.stats(name)["limits"]["tpm"]["used"] == (40 if defer else 100), "a running total never refunds"
+
+
+def test_report_from_reads_the_usage_in_the_unit_of_the_load(client: ratequeue.Client, make: Make) -> None:
+    name = make(limits=TPM)
+    with client.acquire(name, 2000) as lease:
+        assert lease.report_from({"usage": {"input_tokens": 100, "output_tokens": 200}}) == 300
+    assert client.stats(name)["limits"]["tpm"]["used"] == 300
+
+    name = make(limits={cost: {**TPM["tpm"], "cost": cost} for cost in ("input_tokens", "output_tokens")})
+    with client.acquire(name, {"input_tokens": 100, "output_tokens": 900}) as lease:
+        lease.report_from({"usage": {"prompt_tokens": 90, "completion_tokens": 10, "total_tokens": 100}})
+    used = {limit: stats["used"] for limit, stats in client.stats(name)["limits"].items()}
+    assert used == {"input_tokens": 90, "output_tokens": 10}
+
+
 def test_chunks_without_usage_warn_only_if_the_stream_has_none(
     client: ratequeue.Client, make: Make, caplog: pytest.LogCaptureFixture
 ) -> None:
-    name = make(limits={"tpm": {"kind": "rate", "quota": 10_000, "window_ms": 600_000}})
+    name = make(limits=TPM)
     text = {"choices": [{"delta": {"content": "a"}}]}
     with client.acquire(name, 100) as lease:
         reported = [

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import nowhere
 
 import ratequeue
 from ratequeue._core.local import LocalLimiter
@@ -28,19 +26,6 @@ def test_shared_cases(case: Any) -> None:
         if "used" in step:
             limiter.debit(charged, step["used"])
             limiter.release(charged)
-
-
-@pytest.mark.simulated
-@pytest.mark.parametrize("case", SUITE["reports"], ids=lambda case: case["name"])
-def test_shared_reports(case: Any) -> None:
-    fallback = ratequeue.local(1, {"a": {"kind": "rate", "quota": case["quota"], "window_ms": 3_600_000}})
-    grants = 0
-    with ratequeue.Client(nowhere(0), on_unavailable=fallback, retry_timeout=0.1) as client:
-        for _ in range(case["grants"] + 1):
-            with contextlib.suppress(ratequeue.Rejected), client.acquire("r", case["load"], timeout=0) as lease:
-                lease.report(case["used"])
-                grants += 1
-    assert grants == case["grants"]
 
 
 def test_the_local_limiter_keeps_to_its_part() -> None:

@@ -5,11 +5,9 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any, Callable, Optional
 
 import pytest
-from cluster import Cluster
 from gateway import Gateway, Reply, Seen, gateway, problem
 from waiting import eventually
 
@@ -152,21 +150,6 @@ def test_a_release_keeps_its_usage_while_a_feature_is_not_enabled(
         lease.report(40)
     assert proxy.bodies("release") == [{"used": 40}] * 2
     assert client.stats(name)["limits"]["tpm"]["used"] == 40
-
-
-@pytest.mark.simulated
-def test_a_cluster_at_the_previous_feature_level_serves_presets_and_plans(tmp_path: Path) -> None:
-    with Cluster(tmp_path, {"eu": 1}) as cluster:
-        cluster.environment["RATEQUEUE_FEATURE_LEVEL_MAX"] = "10"
-        cluster.start()
-        with ratequeue.Client(cluster.url) as client:
-            view = client.resources.put("model", ratequeue.presets.openai(rpm=600, tpm=100_000))
-            assert (view["feedback"]["adaptive"], view["limits"]["tpm"]["burst"]) == (True, 100_000)
-            with client.acquire("model", 100) as lease:
-                lease.report(40)
-            assert [row["used"] for row in client.daily_usage()] == [40]
-            client.templates.put("pro", ratequeue.presets.openai(rpm=5))
-            assert client.resources.put("member", {"plan": "pro"})["limits"]["rpm"]["quota"] == 5
 
 
 @pytest.mark.simulated

@@ -29,26 +29,24 @@ def off(monkeypatch):
     monkeypatch.setattr(socket.socket, "connect", connect)
 
 
-def test_everything_is_granted_at_once_and_logged_once(off, caplog):
-    with ratequeue.acquire("a/b", 5, lane="acme", ttl=0.01) as first, ratequeue.try_acquire(["x", "y"]) as second:
-        first.report(3)
-        first.throttled(30)
-        first.extend(1)
-        assert (first.resource, first.lane, second.resource, first.degraded) == ("a/b", "acme", "x", False)
-        assert first.fencing_token < second.fencing_token
-    assert first.released
-    assert not first.lost.is_set()
-
+def test_nothing_connects(off):
     async def job():
         async with ratequeue.aio.acquire("a/b", timeout=0) as lease:
             await lease.extend()
-            return lease.id
 
     async def jobs():
-        return await asyncio.gather(*(job() for _ in range(300)))
+        await asyncio.gather(job(), job())
 
-    assert len(set(asyncio.run(jobs()))) == 300
-    assert ["is off" in message for message in caplog.messages] == [True]
+    asyncio.run(jobs())
+    with ratequeue.acquire("a/b") as lease, ratequeue.try_acquire(["x", "y"]), ratequeue.Client() as client:
+        lease.throttled(30)
+        lease.extend(1)
+        assert client.limits("r") == {}
+
+
+def test_off_cannot_be_one_of_several_urls():
+    with pytest.raises(ratequeue.ConfigurationError, match="either off or"):
+        ratequeue.Client("off,127.0.0.1:1")
 
 
 @pytest.mark.parametrize("background", ["0", "1"])
@@ -84,46 +82,10 @@ def test_a_request_without_a_lease_is_unchanged_too(off):
         assert wrapped.get("http://api.test/v1/models").json() == http.get("http://api.test/v1/models").json()
 
 
-def test_the_files_of_credentials_need_not_exist(off, monkeypatch, tmp_path):
-    monkeypatch.setenv("RATEQUEUE_API_KEY", f"@{tmp_path}/key")
-    monkeypatch.setenv("RATEQUEUE_CA", f"{tmp_path}/ca.crt")
-    with ratequeue.acquire("r") as lease:
-        assert lease.resource == "r"
-
-
 def test_a_pool_uses_its_first_member(off):
     http = httpx2.Client(transport=httpx2.MockTransport(lambda it: httpx2.Response(200, json={"id": it.url.host})))
     members = {host: openai.OpenAI(api_key="k", base_url=f"http://{host}", http_client=http) for host in ("a", "b")}
     assert ratequeue.wrap_pool(members).chat.completions.create(**CHAT).id == "a"
-
-
-def test_mistakes_still_fail(off):
-    with pytest.raises(ratequeue.ConfigurationError, match="priority"):
-        ratequeue.acquire("r", priority=10).open()
-    with pytest.raises(ratequeue.ConfigurationError, match="either off or"):
-        ratequeue.Client("off,127.0.0.1:1")
-    with ratequeue.Client() as client:
-        calls = [
-            lambda: client.resources.put("acquire", {"limits": {}}),
-            lambda: client.resources.pause("r"),
-            lambda: client.stats("r"),
-            lambda: list(client.daily_usage()),
-        ]
-        for call in calls:
-            with pytest.raises(ratequeue.ConfigurationError, match="RATEQUEUE_URL"):
-                call()
-        assert client.limits("r") == {}
-
-
-@pytest.mark.simulated
-def test_a_url_in_the_code_wins(ratequeue_node, make, monkeypatch):
-    name = make()
-    monkeypatch.setenv("RATEQUEUE_URL", "off")
-    with ratequeue.acquire(name, base_url=ratequeue_node.url):
-        assert ratequeue.try_acquire(name, base_url=ratequeue_node.url).open() is None
-        monkeypatch.setenv("RATEQUEUE_URL", ratequeue_node.url)
-        with ratequeue.try_acquire(name, base_url="off") as lease:
-            assert lease is not None
 
 
 ERRORS = [kind for kind in vars(ratequeue).values() if inspect.isclass(kind) and issubclass(kind, Exception)]

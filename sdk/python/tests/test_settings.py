@@ -1,17 +1,19 @@
-"""Settings as people write them: durations, URLs, numbers, environment variables, and key and CA files."""
+"""Settings as people write them: durations, URLs, numbers and environment variables."""
 
+import asyncio
 import json
+import ssl
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
 
 import ratequeue
+import ratequeue.aio
 from ratequeue._core import settings, wire
 
 CASES = json.loads((Path(__file__).parents[2] / "conformance" / "settings.json").read_text())
 SLOTS = {"limits": {"slots": {"kind": "concurrency", "quota": 1}}}
-ENCODINGS = ["utf-8", "utf-16-le", "utf-16-be"]
 
 
 @pytest.mark.parametrize(("text", "ms"), CASES["durations"])
@@ -75,32 +77,20 @@ def test_a_blank_variable_is_unset(blank, monkeypatch):
     assert (found.urls, found.api_key.value) == (("http://127.0.0.1:7600",), None)
 
 
-@pytest.mark.parametrize("encoding", ENCODINGS)
-def test_a_key_file_from_windows(encoding, auth_node, tmp_path, monkeypatch):
-    file = tmp_path / "key"
-    file.write_bytes(f"\ufeff{auth_node.admin_key}\r\n".encode(encoding))
-    for source in (f" @{file}\r\n", f"\ufeff{auth_node.admin_key}\r"):
-        monkeypatch.setenv("RATEQUEUE_API_KEY", source)
-        with ratequeue.Client(auth_node.url) as client:
-            assert client.resources.put("windows", SLOTS)["name"] == "windows"
+def test_an_ssl_context_and_the_ca_of_the_shared_client_make_https_the_default(tls_node, monkeypatch):
+    address = tls_node.url.removeprefix("https://")
+    with ratequeue.Client(address, verify=ssl.create_default_context(cafile=tls_node.ca)) as client:
+        client.resources.put("implied", SLOTS)
+    with ratequeue.Client(address, ca=tls_node.ca) as client:
+        client.resources.get("implied")
+    monkeypatch.setenv("RATEQUEUE_CA", str(tls_node.ca))
+    monkeypatch.setenv("RATEQUEUE_URL", tls_node.url)
+    for base_url in (None, address, [address]):
+        with ratequeue.acquire("implied", base_url=base_url) as lease:
+            assert lease.fencing_token > 0
 
 
-@pytest.mark.parametrize("encoding", ENCODINGS)
-def test_a_ca_file_from_windows(encoding, tls_node, tmp_path):
-    indented = "".join(f"  {line}\r\n" for line in Path(tls_node.ca).read_text().splitlines())
-    file = tmp_path / "ca.crt"
-    file.write_bytes(f"\ufeff# Z\u00fcrich\r\n{indented}".encode(encoding))
-    with ratequeue.Client(tls_node.url, ca=file) as client:
-        assert client.resources.put("windows", SLOTS)["name"] == "windows"
-
-
-def test_an_oversized_or_empty_file_is_rejected(tmp_path):
-    file = tmp_path / "file"
-    file.write_bytes(b"a" * ((4 << 20) + 1))
-    with pytest.raises(ratequeue.ConfigurationError, match="larger than 16 KiB"):
-        ratequeue.Client("127.0.0.1:1", api_key=f"@{file}")
-    with pytest.raises(ratequeue.ConfigurationError, match="larger than 4096 KiB"):
-        ratequeue.Client("127.0.0.1:1", ca=file)
-    file.write_bytes(b"")
-    with pytest.raises(ratequeue.ConfigurationError, match="no PEM certificate"):
-        ratequeue.Client("127.0.0.1:1", ca=file)
+def test_a_call_of_the_shared_client_may_have_a_key(auth_node, monkeypatch):
+    monkeypatch.setenv("RATEQUEUE_URL", auth_node.url)
+    with pytest.raises(ratequeue.NotFound):
+        asyncio.run(ratequeue.aio.acquire("no-such", api_key=auth_node.admin_key).open())

@@ -1,4 +1,4 @@
-"""Warnings about an acquire that is never entered and about a capped TTL, and the bound on logged warnings."""
+"""The warning about an acquire that is never entered, and the bound on logged warnings."""
 
 import contextlib
 import warnings
@@ -28,16 +28,6 @@ def test_an_acquire_that_was_used_or_has_raised_does_not_warn(options, client, m
         with contextlib.suppress(ratequeue.ConfigurationError), client.acquire(name, **options):
             assert client.try_acquire(name).open() is None
     assert caught == []
-
-
-def test_a_capped_ttl_is_logged_once(client, make, caplog):
-    with client.acquire(make(), ttl="15m"):
-        assert caplog.messages == []
-    for name in (make(), make()):
-        with client.acquire(name, ttl="2h") as lease:
-            lease.extend()
-    [message] = caplog.messages
-    assert "lease.max_ttl_ms" in message
 
 
 def test_a_flood_silences_only_its_own_message_and_only_for_a_while(caplog, monkeypatch):

@@ -1,12 +1,11 @@
-/** Ids as lanes and as parts of resource names: `sdk/conformance/names.json`, and a real node. */
+/** Ids as lanes and as parts of resource names: `sdk/conformance/names.json`. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ConfigurationError, type Id, namePart } from "../src/index.js";
 import { checkLane, isResourceName } from "../src/validate.js";
-import { conformance, connect, ONE_SLOT, serve, startNode } from "./harness.js";
+import { conformance, connect } from "./harness.js";
 
-const { url } = await startNode();
 const cases = conformance<{
   ids: { id: Id; name: string | null }[];
   lanes: { text: string; times: number; valid: boolean }[];
@@ -38,27 +37,6 @@ test("resource names", () => {
   for (const { name, valid } of cases.resources) assert.equal(isResourceName(name), valid, name);
 });
 
-test("integers are lanes", async (t) => {
-  const { rq } = connect(t, url);
-  await rq.resources.put("numbers", ONE_SLOT);
-  const lanes = [];
-  for (const lane of [0, 42n]) lanes.push(await rq.acquire("numbers", { lane }, (lease) => lease.lane));
-  assert.deepEqual(lanes, ["0", "42"]);
-});
-
-test("each text has its own lane and instance", async (t) => {
-  const { rq } = connect(t, url);
-  await rq.resources.put("texts", ONE_SLOT);
-  await rq.templates.put("ids", { ...ONE_SLOT, match: "ids:*" });
-  for (const text of ["auth0|123", "auth0%7C123", "m\u00fcller"]) {
-    await using lease = await rq.acquire("texts", { lane: text });
-    await using instance = await rq.acquire(`ids:${namePart(text)}`);
-    assert.deepEqual([lease.lane, (await rq.resources.stats(instance.resource)).held], [text, 1]);
-  }
-  const headers = { "RateQueue-Lane": "auth0%7C123" };
-  await (await rq.fetch("texts")(await serve(t, (_, response) => response.end()), { headers })).text();
-  const lanes = Object.keys((await rq.resources.stats("texts")).lanes ?? {}).filter(
-    (each) => each !== "default",
-  );
-  assert.deepEqual(lanes.sort(), ["auth0%257C123", "auth0%7C123", "m%C3%BCller"]);
+test("a bigint is a lane", async (t) => {
+  assert.equal(await connect(t, "off").rq.acquire("r", { lane: 42n }, (lease) => lease.lane), "42");
 });

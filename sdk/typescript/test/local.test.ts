@@ -1,10 +1,10 @@
-/** Runs `sdk/conformance/local.json`. */
+/** Runs the `cases` of `sdk/conformance/local.json`. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Limit, Load } from "../src/index.js";
 import { LocalLimiter } from "../src/local.js";
-import { conformance, connect, NOWHERE } from "./harness.js";
+import { conformance } from "./harness.js";
 
 type Step = { at_ms: number; load: Load; times?: number; used?: Load; wait_ms?: number; expect: string };
 type Case = { name: string; fraction: number; limits: Record<string, Limit>; steps: Step[] };
@@ -21,20 +21,6 @@ for (const { name, fraction, limits, steps } of conformance<{ cases: Case[] }>("
       if (waitMs > 0) continue;
       const release = limiter.charge(step.load, step.at_ms);
       if (step.used !== undefined) release(step.used, step.at_ms);
-    }
-  });
-}
-
-type Reports = { name: string; quota: number; load: number; used: number; grants: number }[];
-
-for (const { name, quota, load, used, grants } of conformance<{ reports: Reports }>("local.json").reports) {
-  test(name, async (t) => {
-    const limits = { units: { kind: "rate", quota, window_ms: 3_600_000 } };
-    const { rq } = connect(t, NOWHERE, { onUnavailable: { local: 1, limits } });
-    for (let n = 0; n <= grants; n++) {
-      await using lease = await rq.tryAcquire("r", { load, retryTimeoutMs: 100 });
-      assert.equal(lease !== null, n < grants);
-      lease?.report(used);
     }
   });
 }

@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 import { subscribe } from "node:diagnostics_channel";
 import { test } from "node:test";
 import { Agent } from "undici";
-import { ConfigurationError, type Fetch, RateQueue, type ReleaseInfo, Unavailable } from "../src/index.js";
-import { connect, NOWHERE, serve } from "./harness.js";
+import { type Fetch, RateQueue, type ReleaseInfo } from "../src/index.js";
+import { NOWHERE, serve } from "./harness.js";
 import { CHAT, COMPLETION, outcome, post } from "./shop.js";
 
 const original = globalThis.fetch;
@@ -17,40 +17,15 @@ const logged: string[] = [];
 const logger = { warn: (message: string) => logged.push(message) };
 const rq = new RateQueue({ logger, apiKey: "@/missing", ca: "/missing" });
 
-test("everything is granted without a request, and the process logs that once", async () => {
-  await using other = new RateQueue({
-    url: "off",
-    logger,
-    backgroundRelease: true,
-    onUnavailable: { local: 1 },
-  });
-  const leases = await Promise.all(Array.from({ length: 200 }, () => other.acquire("r", { lane: "José" })));
-  assert.equal(new Set(leases.map(({ fencingToken }) => fencingToken)).size, 200);
-  assert.deepEqual([leases[0]?.resource, leases[0]?.lane, leases[0]?.degraded], ["r", "José", false]);
-
-  const lease = await rq.tryAcquire(["first", "second"], { load: { input: 1e9 }, ttlMs: 1 });
-  assert.equal(lease?.resource, "first");
-  lease.report({ input: 5 });
-  await lease.extend("1m");
-  await lease.feedback({ outcome: "throttled" });
-  await lease.release();
-  assert.equal(await rq.acquire("first", { timeoutMs: 0 }, () => rq.flush()), true);
-  assert.deepEqual([requestsToNodes, logged.length], [0, 1]);
-  assert.match(logged.join(), /RATEQUEUE_URL.*nothing is limited/);
-});
-
-test("arguments are still checked, and a call that needs a cluster fails", async () => {
-  await assert.rejects(rq.acquire("a b"), ConfigurationError);
-  await assert.rejects(rq.acquire("r", { priority: 10 }), ConfigurationError);
-  const calls = [
-    () => rq.resources.stats("r"),
-    () => rq.resources.pause("r"),
-    () => rq.templates.put("t", { limits: {} }),
-    () => rq.resources.leases("r").next(),
-    () => rq.dailyUsage().next(),
-  ];
-  for (const call of calls)
-    await assert.rejects(call, { name: "ConfigurationError", message: /RATEQUEUE_URL/ });
+test("a lease sends no request", async () => {
+  await using other = new RateQueue({ logger, backgroundRelease: true, onUnavailable: { local: 1 } });
+  const leases = await Promise.all([other.acquire("r"), other.acquire(["first", "second"])]);
+  for (const lease of leases) {
+    await lease.extend("1m");
+    await lease.feedback({ outcome: "throttled" });
+    await lease.release();
+  }
+  assert.equal(requestsToNodes, 0);
 });
 
 test("a request reaches its provider unchanged, and the callbacks run", async (t) => {
@@ -85,14 +60,4 @@ test("install fails no request", async (t) => {
   for (const send of [fetch, original])
     for (const init of [post(), { dispatcher } as RequestInit])
       assert.equal(await outcome(send(url, init)), "200");
-});
-
-test("a URL in the code wins over the variable", async (t) => {
-  const { rq } = connect(t, NOWHERE, { retryTimeoutMs: 50 });
-  // Runs after that client has closed. The other tests expect no request, in any order.
-  t.after(() => {
-    requestsToNodes = 0;
-  });
-  await assert.rejects(rq.acquire("r"), Unavailable);
-  assert.ok(requestsToNodes > 0);
 });

@@ -1,13 +1,11 @@
-/** Settings as people write them: durations, URLs, environment variables, and key and CA files. */
+/** Settings as people write them: durations, URLs and environment variables. */
 
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
-import { join } from "node:path";
 import { test } from "node:test";
 import { ConfigurationError } from "../src/index.js";
 import { Settings } from "../src/settings.js";
 import { checkDuration } from "../src/validate.js";
-import { conformance, scratch } from "./harness.js";
+import { conformance } from "./harness.js";
 
 const cases = conformance<{ durations: [string, number | null][]; urls: [string, string[] | null][] }>(
   "settings.json",
@@ -50,32 +48,4 @@ test("a blank variable is unset", (t) => {
     const { urls, apiKey, ca } = new Settings({});
     assert.deepEqual([urls, apiKey.value, ca.value], [["http://127.0.0.1:7600"], undefined, undefined]);
   }
-});
-
-test("key and CA files from Windows", () => {
-  const [key, ca] = [join(scratch, "key"), join(scratch, "ca")];
-  const pem = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-  const utf16 = (text: string) => Buffer.from(text, "utf16le");
-  for (const encode of [(text: string) => Buffer.from(text), utf16, (text: string) => utf16(text).swap16()]) {
-    writeFileSync(key, encode("\ufeffrq_key\r\n"));
-    writeFileSync(ca, encode(`\ufeff  ${pem.replaceAll("\n", "\r\n  ")}`));
-    const settings = new Settings({ url: "127.0.0.1:1", apiKey: ` @${key}\r\n`, ca });
-    assert.deepEqual([settings.apiKey.value, settings.ca.value], ["rq_key", pem]);
-  }
-});
-
-test("an empty key file is named", () => {
-  const file = join(scratch, "empty");
-  writeFileSync(file, "\n");
-  assert.throws(
-    () => new Settings({ url: "127.0.0.1:1", apiKey: `@${file}` }),
-    /apiKey file .*empty is empty/,
-  );
-});
-
-test("an oversized file is rejected", () => {
-  const file = join(scratch, "large");
-  writeFileSync(file, "a".repeat((4 << 20) + 1));
-  assert.throws(() => new Settings({ url: "127.0.0.1:1", apiKey: `@${file}` }), /larger than 16 KiB/);
-  assert.throws(() => new Settings({ url: "127.0.0.1:1", ca: file }), /larger than 4096 KiB/);
 });

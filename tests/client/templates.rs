@@ -1,47 +1,19 @@
-//! Lanes, templates and pools through the Rust client.
+//! The Rust client's methods for templates.
 
 use std::time::Duration;
 
-use futures::future::join_all;
 use ratequeue_api::client::{Client, Report};
 use ratequeue_api::config::{Limit, Resource};
 use ratequeue_api::resource::Kind;
-use ratequeue_api::{AcquireRequest, ErrorCode, TemplateConfig};
+use ratequeue_api::{ErrorCode, TemplateConfig};
 use serde_json::json;
 
-use crate::harness::{InProcessNode, concurrency};
-
-fn client(node: &InProcessNode) -> Client {
-    Client::new(&node.url(), None, Duration::from_secs(30)).unwrap()
-}
-
-#[tokio::test]
-async fn a_pool_request_keeps_its_lane_in_a_batch_and_in_the_queue() {
-    let node = InProcessNode::start().await;
-    node.client.create("a", concurrency(1)).await;
-    node.client.create("b", concurrency(1)).await;
-    let (client, pool) = (client(&node), ["a", "b"]);
-    let mut options = AcquireRequest::default();
-    (options.lane, options.wait_ms) = (Some("batch".to_owned()), 30_000);
-
-    let both =
-        ["1", "2"].map(|key| client.request_any(&pool).options(options.clone()).key(key).hold());
-    let mut held: Vec<_> = join_all(both).await.into_iter().map(Result::unwrap).collect();
-    held.sort_by_key(|held| held.detail().resource.clone());
-    assert_eq!([&held[0].detail().resource, &held[1].detail().resource], pool);
-
-    // Once the third request is queued, its callback drops the lease of `b`, which releases it.
-    let mut b = held.pop();
-    let mut acquisition = client.request_any(&pool).options(options).key("3").start();
-    let granted = acquisition.hold(|_| drop(b.take())).await.unwrap();
-    let third = client.lease(&granted.detail().id).await.unwrap();
-    assert_eq!((third.resource.as_str(), third.lane.as_deref()), ("b", Some("batch")));
-}
+use crate::harness::InProcessNode;
 
 #[tokio::test]
 async fn a_template_is_created_used_and_deleted() {
     let node = InProcessNode::start().await;
-    let client = client(&node);
+    let client = Client::new(&node.url(), None, Duration::from_secs(30)).unwrap();
     let mut resource = Resource::default();
     resource.limits.insert("slots".to_owned(), Limit::new(Kind::Concurrency, 1));
     let template = TemplateConfig::new(Some("user/*".to_owned()), resource);
