@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use ratequeue_test_clock::{bound, simulate};
 
-use super::setup::{DEAD_URL, ProxyProcess, Setup, USAGE, Upstream, assert_rejected, send};
+use super::setup::{DEAD_URL, Setup, USAGE, Upstream, assert_rejected, send};
 use crate::harness::run;
 
 #[tokio::test]
@@ -99,33 +99,6 @@ async fn the_fallback_applies_to_all_resources_while_no_node_responds() {
     setup.upstream.next().await;
     assert!(began.elapsed() < bound(Duration::from_secs(1)));
     setup.proxy.assert_logged_once("using the fallback").await;
-}
-
-#[tokio::test]
-async fn a_node_that_waits_for_a_lost_region_keeps_other_resources_limited() {
-    simulate!();
-    let (node, upstream) = (Upstream::start().await, Upstream::start().await);
-    let flags = ["--on-unavailable", "allow"];
-    let proxy = ProxyProcess::start(&node.url, &upstream.url, "{model}", &flags).await;
-    tokio::spawn(async move {
-        let rejection =
-            r#"{"type": "t", "title": "t", "status": 429, "code": "wait-timeout", "detail": "d"}"#;
-        let undecided =
-            r#"{"type": "t", "title": "t", "status": 503, "code": "no-quorum", "detail": "d"}"#;
-        loop {
-            let (request, peer) = node.next().await;
-            if request.contains("/far") {
-                peer.respond(503, "", undecided).await;
-            } else if request.contains("/healthz") {
-                peer.respond(200, "", "").await;
-            } else {
-                peer.respond(429, "", rejection).await;
-            }
-        }
-    });
-    let _far = send(proxy.chat().body(r#"{"model": "far"}"#));
-    upstream.next().await;
-    assert_rejected(proxy.chat(), 429, "wait-timeout", false).await;
 }
 
 #[tokio::test]

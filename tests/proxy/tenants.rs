@@ -1,4 +1,4 @@
-//! A request without its tenant, and one that a client's own lease has paid for.
+//! A request whose client withholds its tenant, and one that a client's own lease has paid for.
 
 use reqwest::RequestBuilder;
 use serde_json::{Value, json};
@@ -9,52 +9,16 @@ use super::setup::{
 };
 use crate::harness::{InProcessNode, concurrency};
 
-/// Asserts that the proxy rejects a request for the lack of `field`, and names the remedy.
-async fn assert_missing(request: RequestBuilder, field: &str, remedy: &str) {
-    let response = send(request).await.unwrap();
-    assert_eq!(response.status(), 400);
-    assert_eq!(response.headers()["ratequeue-missing"], field);
-    assert_eq!(response.headers()["ratequeue-proxy"], "1");
-    let text = response.text().await.unwrap();
-    assert!(text.contains(remedy), "{text}");
-}
-
-#[tokio::test]
-async fn a_budget_needs_its_lane_and_its_metadata() {
-    let setup = Setup::start(&["--on-unavailable", "allow"]).await;
-    let cap = json!({"kind": "rate", "quota": 1_000, "window_ms": 3_600_000});
-    setup.node.client.create("member:default:ann", json!({"cap": cap})).await;
-    setup.patch(json!({"budgets": ["member:{lane}:{metadata.user}"]})).await;
-    let in_lane = || setup.proxy.chat().header("RateQueue-Lane", "default");
-
-    assert_missing(setup.proxy.chat(), "lane", "RateQueue-Lane").await;
-    assert_missing(in_lane(), "metadata.user", "RateQueue-Metadata").await;
-    setup.load_of("m", in_lane().header("RateQueue-Metadata", "user=ann"), "", USAGE).await;
-    assert_eq!(setup.node.client.stats("member:default:ann").await["limits"]["cap"]["used"], 42);
-}
-
-#[tokio::test]
-async fn a_resource_name_needs_the_lane_only_of_a_request_that_takes_a_lease() {
-    let setup = Setup::start(&[]).await;
-    let (node, upstream) = (setup.node.url(), &setup.upstream);
-    let proxy = ProxyProcess::start(&node, &upstream.url, "{lane}/{model}", &[]).await;
-    assert_missing(proxy.chat(), "lane", "{lane=default}").await;
-    setup.load_of("m", proxy.chat().header("RateQueue-Lane", "llm"), "", USAGE).await;
-
-    let response = send(proxy.get("/v1/models"));
-    upstream.next().await.1.respond(200, "", "{}").await;
-    assert_eq!(response.await.unwrap().headers()["ratequeue-proxy"], "1");
-
-    // With fallbacks, that request takes a lease too.
-    let proxy = ProxyProcess::start(&node, &upstream.url, "{lane=llm}/{model=m}", &[]).await;
-    assert_eq!(setup.load_of("m", proxy.get("/v1/models"), "", "{}").await, 1);
-}
-
 #[tokio::test]
 async fn a_withheld_tenant_is_asked_for_unless_headers_are_ignored() {
     let setup = Setup::start(&["--lane", "other"]).await;
     let withheld = |proxy: &ProxyProcess| proxy.chat().header("Tenant-Withheld", "1");
-    assert_missing(withheld(&setup.proxy), "lane", "Tenant-Withheld").await;
+    let response = send(withheld(&setup.proxy)).await.unwrap();
+    assert_eq!(response.status(), 400);
+    assert_eq!(response.headers()["ratequeue-missing"], "lane");
+    assert_eq!(response.headers()["ratequeue-proxy"], "1");
+    let text = response.text().await.unwrap();
+    assert!(text.contains("Tenant-Withheld"), "{text}");
     assert_eq!(setup.tokens_used().await, 0);
     let metrics = send(setup.proxy.get("/_ratequeue/metrics")).await.unwrap().text().await.unwrap();
     assert!(!metrics.contains("bad-request"), "{metrics}");

@@ -273,11 +273,6 @@ def far(deployment):
     return deployment(placement="global")
 
 
-@pytest.fixture
-def gateway(scripted, node):
-    return scripted.gateway(node.url)
-
-
 @pytest.fixture(params=["no-quorum", "unknown-outcome"])
 def lose_far(request, node, far):
     """An interceptor that fails the requests for the far placement, either before or after they take effect."""

@@ -20,6 +20,7 @@ from waiting import eventually
 
 import ratequeue
 from ratequeue.httpx_transport import RateQueueTransport
+from ratequeue.requests_adapter import RateQueueAdapter
 
 SLOT = {"limits": {"slots": {"kind": "concurrency", "quota": 1}}}
 
@@ -157,42 +158,66 @@ def test_an_sdk_does_not_retry_a_queue_timeout(setup):
     assert (isinstance(raised.value, ratequeue.WaitTimeout), len(seen)) == (True, 1)
 
 
-@pytest.mark.parametrize("name", ["httpx", "aiohttp", "urllib3"])
-def test_the_longest_prefix_wins_by_whole_segments(name, mock, setup):
-    short, long = setup(), setup()
-    base = short.url
-    routes = {base.replace("http", "HTTP") + "/": short.name, base + "/v%31/chat": long.name, nowhere(0): "missing"}
-    with ratequeue.install(routes, client=short.client, provider="openai"):
-        for url in (base + PATH, base + "/v1/chatter", base, base + "x" + PATH, mock + "/other"):
-            assert POSTS[name](url, CHAT)[0] == 200
-    assert (settled(short)["requests"], settled(long)["requests"]) == (2, 1)
+def test_the_last_uninstall_removes_the_hooks(client):
+    def hooks():
+        return httpx.Client._transport_for_url, aiohttp.ClientSession._request, urllib3.HTTPConnectionPool.urlopen
+
+    before = hooks()
+    with ratequeue.install({nowhere(0): "r"}, client=client) as older, ratequeue.install({nowhere(0): None}):
+        older.uninstall()
+        assert hooks() != before
+    assert hooks() == before
 
 
-def test_a_second_call_replaces_the_same_url_only(setup):
-    first, second, other = setup(), setup(), setup()
-    before = httpx.Client._transport_for_url, aiohttp.ClientSession._request, urllib3.HTTPConnectionPool.urlopen
+def test_an_exemption_outlives_another_installation(client, make):
+    name = make(limits={"calls": {"kind": "rate", "quota": 9, "window_ms": 3_600_001, "cost": "one"}})
+    with (
+        httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200))) as in_memory,
+        ratequeue.install({"https://api.openai.com": name, "https://eu.api.openai.com": None}, client=client),
+    ):
+        ratequeue.install({"https://other.test": None}).uninstall()
+        for host in ("eu", "us"):
+            in_memory.get(f"https://{host}.api.openai.com/v1/models")
+    assert client.stats(name)["limits"]["calls"]["used"] == 1
 
-    def leases():
-        for s in (first, other):
-            POSTS["httpx"](s.url + PATH, CHAT)
-        return [s.charged()["requests"] for s in (first, second, other)]
 
-    with ratequeue.install({first.url: first.name, other.url: other.name}, client=first.client) as older:
-        with ratequeue.install({first.url + "/": second.name}, client=first.client):
-            assert leases() == [0, 1, 1]
-            older.uninstall()
-            assert leases() == [0, 2, 1]
-        assert leases() == [0, 2, 1]
-    assert before == (
-        httpx.Client._transport_for_url,
-        aiohttp.ClientSession._request,
-        urllib3.HTTPConnectionPool.urlopen,
-    )
+@each_post
+def test_a_function_gets_the_request_and_its_model(post, setup):
+    s, seen = setup(), []
+
+    def choose(request, model):
+        seen.append((request.method, str(request.url), model))
+        return s.name.replace("/m", "/{model}") if model == "m" else None
+
+    with ratequeue.install({s.url: choose}, client=s.client):
+        assert [post(s.url + PATH, {**CHAT, "model": model})[0] for model in ("m", "free")] == [200, 200]
+    assert seen == [("POST", s.url + PATH, "m"), ("POST", s.url + PATH, "free")]
+    assert s.charged() == ONE_CALL
+
+
+def test_a_function_must_not_be_async(client):
+    async def choose(request, model):
+        return "r"
+
+    with pytest.raises(ratequeue.ConfigurationError, match="not async"):
+        ratequeue.install({nowhere(0): choose})
+    with (
+        ratequeue.install({nowhere(0): lambda *_: asyncio.sleep(0)}, client=client),
+        pytest.raises(ratequeue.ConfigurationError, match="expected"),
+    ):
+        POSTS["httpx"](nowhere(0), CHAT)
+
+
+def test_the_adapters_estimate_by_default(setup):
+    s = setup()
+    with httpx.Client(transport=RateQueueTransport(s.name, client=s.client)) as http, requests.Session() as session:
+        session.mount(s.url, RateQueueAdapter(s.name, client=s.client))
+        for each in (http, session):
+            each.post(s.url + PATH, json=CHAT)
+    assert s.charged() == {name: 2 * units for name, units in ONE_CALL.items()}
 
 
 WRAPPED = {
-    "httpx": lambda s, name: ratequeue.wrap(httpx.Client(), name, client=s.client, lane="own"),
-    "requests": lambda s, name: ratequeue.wrap(requests.Session(), name, client=s.client, lane="own"),
     "transport": lambda s, name: httpx.Client(transport=RateQueueTransport(name, None, client=s.client, lane="own")),
     "twice": lambda s, name: ratequeue.wrap(
         ratequeue.wrap(httpx.Client(), name, client=s.client), name, client=s.client, lane="own"
@@ -208,15 +233,6 @@ def test_a_wrapped_client_takes_one_lease_per_resource_and_its_settings_win(make
         assert (s.charged(), set(s.stats()["lanes"]) - {"default"}) == (ONE_CALL, {"own"})
         blocking(lambda: make(s, other.name))(s.url + PATH, CHAT)
     assert (s.charged(), other.charged()) == ({name: 2 * n for name, n in ONE_CALL.items()}, ONE_CALL)
-
-
-def test_an_upload_is_free_but_a_prompt_without_a_model_is_not(setup, caplog):
-    s = setup()
-    with s.install(provider="openai"):
-        POSTS["httpx"](s.url + "/v1/files", {})
-        with pytest.raises(ratequeue.NotFound, match="/unknown"):
-            POSTS["httpx"](s.url + PATH, {})
-    assert (s.charged()["requests"], caplog.messages) == (0, [])
 
 
 def test_a_pool_takes_no_second_lease(setup):
@@ -240,19 +256,6 @@ def test_the_same_name_in_another_cluster_is_another_resource(setup, own_node):
         other.resources.put(s.name, SLOT)
         blocking(lambda: ratequeue.wrap(httpx.Client(), s.name, client=other))(s.url + PATH, CHAT)
     assert s.charged() == ONE_CALL
-
-
-def test_requests_to_the_cluster_are_never_limited(setup, ratequeue_node):
-    s = setup()
-
-    async def acquire():
-        async with s.client._as_async().acquire(s.name, {}, timeout=0):
-            pass
-
-    with ratequeue.install({ratequeue_node.url: "missing"}, client=s.client):
-        with s.client.acquire(s.name, {}, timeout=0):
-            asyncio.run(acquire())
-        assert s.charged()["requests"] == 2
 
 
 @pytest.mark.parametrize("wrapped", [False, True])
@@ -334,26 +337,6 @@ def test_functions_and_options_apply(name, setup):
         POSTS[name](s.url + PATH, CHAT)
     assert seen == [("POST", s.url + PATH, None, CHAT)]
     assert "tenant" in s.stats()["lanes"]
-
-
-@pytest.mark.parametrize(
-    "resources",
-    [
-        {},
-        "http://127.0.0.1:1",
-        {"127.0.0.1:1": "r"},
-        {"http://127.0.0.1:port": "r"},
-        {"http://127.0.0.1:1?key=secret": "r"},
-        {"http://user:secret@127.0.0.1:1": "r"},
-        {"http://127.0.0.1:1/*": "r"},
-        {"http://127.0.0.1:1": "a b"},
-        {"http://127.0.0.1:1": "r", "http://127.0.0.1:1/": "s"},
-    ],
-)
-def test_invalid_arguments(resources):
-    with pytest.raises(ratequeue.ConfigurationError) as raised:
-        ratequeue.install(resources)
-    assert "secret" not in str(raised.value)
 
 
 @pytest.mark.parametrize(

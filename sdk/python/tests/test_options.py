@@ -1,24 +1,22 @@
-"""The ways to name a tenant: ``options``, arguments and headers. A request that has lost its tenant fails."""
+"""``options`` and lane functions with decorators, tasks, threads, LangChain and Celery."""
 
 import asyncio
 import contextvars
 import functools
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 
-import aiohttp
+import celery
 import httpx
 import pytest
-import requests
-import urllib3
 from budgets import LOAD, ONE_CALL, spent
-from test_install import settled
 from test_wrap import CHAT, PATH, SDKS, chat
 
 import ratequeue
 from ratequeue.aio import AsyncClient
+from ratequeue.celery import RateQueueTask
+from ratequeue.httpx_transport import RateQueueTransport
 from ratequeue.langchain import RateQueueRateLimiter
-
-HEADERS = {"RateQueue-Lane": "a%20b", "ratequeue-priority": "2", "RateQueue-Metadata": "user=ann", "RateQueue-X": "1"}
 
 
 @pytest.fixture
@@ -26,23 +24,16 @@ def by_lane(priced):
     return lambda **settings: priced(tenant="{lane}", **settings)
 
 
-def terms(client, name):
-    [lease] = client.leases(name)
-    return lease.get("lane"), lease["priority"], lease.get("metadata")
-
-
-@pytest.mark.simulated
-def test_acquire_obeys_options_and_its_own_arguments_win(client, make):
+def test_the_decorator_obeys_the_options_of_each_call(client, make):
     name = make()
-    limited = client.limited(name)(lambda: terms(client, name))
-    with ratequeue.options(lane="acme", priority=2, metadata={"user": "ann", "job": "1"}):
-        enclosing = ("acme", 2, {"user": "ann", "job": "1"})
-        assert limited() == enclosing
-        for acquire in (client.acquire, client.try_acquire):
-            with acquire(name):
-                assert terms(client, name) == enclosing
-            with acquire(name, lane="own", priority=5, metadata={"job": "2"}):
-                assert terms(client, name) == ("own", 5, {"user": "ann", "job": "2"})
+
+    @client.limited(name)
+    def terms():
+        [lease] = client.leases(name)
+        return lease["lane"], lease["priority"], lease["metadata"]
+
+    with ratequeue.options(lane="acme", priority=2, metadata={"user": "ann"}):
+        assert terms() == ("acme", 2, {"user": "ann"})
 
 
 def test_a_function_for_the_lane_applies_only_to_http_requests(by_lane, client):
@@ -64,19 +55,6 @@ def test_an_acquire_keeps_the_options_of_the_block_that_created_it(ratequeue_nod
                     return lease.lane
 
     assert asyncio.run(run()) == "acme"
-
-
-def test_nested_options_merge_their_metadata(priced):
-    s = priced(tenant="{lane}:{metadata.user}")
-    with (
-        s.wrap(httpx.Client(), metadata={"app": "chat"}) as http,
-        ratequeue.options(lane="acme", metadata={"user": "ann", "job": "1"}),
-        ratequeue.options(metadata={"job": "2"}),
-        http.stream("POST", s.url + PATH, json=CHAT) as response,
-    ):
-        assert terms(s.client, s.name) == ("acme", 5, {"app": "chat", "user": "ann", "job": "2"})
-        response.read()
-    assert spent(s, "acme:ann") == ONE_CALL
 
 
 def test_the_limiter_of_langchain_merges_its_metadata(client, make):
@@ -129,91 +107,54 @@ def test_a_thread_pool_fails_with_the_remedy_unless_it_gets_the_context(by_lane)
     assert (spent(s, "acme"), spent(s)) == (ONE_CALL, 0)
 
 
-@pytest.mark.simulated
-@pytest.mark.parametrize("outage", ["deny", "allow"])
-def test_the_lane_default_must_be_named(outage, by_lane, client):
-    s = by_lane()
-    with pytest.raises(ratequeue.ConfigurationError, match="lane"):
-        client.acquire(s.name, LOAD, on_unavailable=outage).open()
-    with client.acquire(s.name, LOAD, lane="default") as lease:
-        assert list(lease.budgets) == [s.budget]
+@pytest.fixture
+def own(client):
+    """Every name below ``lanes/`` has one slot."""
+    client.templates.put("lanes", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}}, match="lanes/*")
 
 
-def with_httpx(url, headers):
-    with httpx.Client(headers=headers) as http:
-        http.post(url, json=CHAT)
+@pytest.mark.parametrize("way", ["install", "wrap", "transport"])
+def test_a_function_for_the_lane_fills_a_name_unless_options_have_a_lane(way, own, client):
+    name, url, leased = "lanes/{lane}", "http://127.0.0.1:1", []
+    options = {"client": client, "lane": lambda request: request.url.path[1:], "on_release": leased.append}
+    inner = httpx.MockTransport(lambda _: httpx.Response(200))
+    http = httpx.Client(transport=RateQueueTransport(name, transport=inner, **options) if way == "transport" else inner)
+    http = ratequeue.wrap(http, name, **options) if way == "wrap" else http
+    with http, ratequeue.install({url: name}, **options) if way == "install" else nullcontext():
+        http.get(f"{url}/a")
+        http.get(f"{url}/b")
+        with ratequeue.options(lane="c"):
+            http.get(f"{url}/a")
+    assert [info.resource for info in leased] == ["lanes/a", "lanes/b", "lanes/c"]
 
 
-def with_aiohttp(url, headers):
-    async def post():
-        async with aiohttp.ClientSession(headers=headers) as session, session.post(url, json=CHAT) as response:
-            await response.read()
-
-    asyncio.run(post())
-
-
-def with_urllib3(url, headers):
-    with urllib3.PoolManager(headers=headers) as pool:
-        pool.request("POST", url, json=CHAT)
-
-
-def with_requests(url, headers):
-    requests.post(url, json=CHAT, headers=headers)
-
-
-each_library = pytest.mark.parametrize("post", [with_httpx, with_aiohttp, with_urllib3, with_requests])
-
-
-def own_headers(s):
-    return [name for name in s.account.counts()["last"]["headers"] if name.startswith("ratequeue-")]
-
-
-@each_library
-def test_headers_name_the_tenant_and_do_not_reach_the_provider(post, priced):
-    s = priced(tenant="{lane}:{metadata.user}")
-    with s.install():
-        post(s.url + PATH, HEADERS)
-    settled(s)
-    assert (spent(s, "a%20b:ann"), own_headers(s)) == (ONE_CALL, [])
-
-
-@each_library
-def test_a_request_without_a_lease_loses_the_headers_too(post, setup, monkeypatch):
-    monkeypatch.delitem(CHAT, "model")
-    s = setup()
-    with s.install():
-        post(s.url + "/v1/files", HEADERS)
-    assert (s.charged()["requests"], own_headers(s)) == (0, [])
-
-
-def test_a_pool_obeys_the_headers_of_its_client(by_lane, client):
-    s = by_lane()
-    member = SDKS["openai"].make(s.url).with_options(default_headers={"RateQueue-Lane": "acme"})
-    with ratequeue.wrap_pool({s.name: member}, client=client) as pool:
-        chat(pool, False)
-        pool.chat.completions.create(**CHAT, extra_headers={"RateQueue-Lane": "globex"})
-    assert (spent(s, "acme"), spent(s, "globex"), own_headers(s)) == (ONE_CALL, ONE_CALL, [])
+def test_an_invalid_lane_does_not_let_a_request_pass(own, client):
+    http = httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200)))
+    limited = ratequeue.wrap(http, "lanes/{lane}/{model}", client=client, lane=lambda _: "x" * 129)
+    with limited, pytest.raises(ratequeue.ConfigurationError, match="invalid lane"):
+        limited.post("http://127.0.0.1:1/v1", data={"model": "m"}, files={"file": b""})
 
 
 @pytest.mark.parametrize(
-    ("options", "headers", "error"),
-    [
-        ({"lane": "a b", "metadata": {"user": "ann", "job": "1"}}, HEADERS, None),
-        ({"lane": 7}, {"RateQueue-Lane": "7"}, None),
-        ({"lane": "other"}, HEADERS, "only one of them"),
-        ({"metadata": {"user": "bob"}}, HEADERS, "different values for 'user'"),
-        ({}, {"RateQueue-Priority": "10"}, "expected 0 to 9"),
-        ({}, {"RateQueue-Metadata": "user"}, "expected KEY=VALUE"),
-        ({}, [("RateQueue-Lane", "a"), ("RateQueue-Lane", "b")], "percent-encoded"),
-    ],
+    "resource", ["lanes/task/{lane=default}", ["lanes/task/{lane=default}", "lanes/task/default"]], ids=str
 )
-@pytest.mark.parametrize("in_block", [True, False])
-def test_a_header_must_be_valid_and_agree_with_the_options(in_block, options, headers, error, setup):
-    s = setup()
-    with s.install(**({} if in_block else options)), ratequeue.options(**(options if in_block else {})):
-        if error is None:
-            with_httpx(s.url + PATH, headers)
-        else:
-            with pytest.raises(ratequeue.ConfigurationError, match=error):
-                with_httpx(s.url + PATH, headers)
-    assert s.account.counts()["requests"] == (error is None)
+def test_a_celery_task_holds_the_resource_of_its_lane(resource, own, client):
+    app, calls = celery.Celery("lanes", broker="memory://", set_as_current=False), []
+
+    class Limited(RateQueueTask, celery.Task):
+        ratequeue_resource, ratequeue_client = resource, client
+        ratequeue_lane = staticmethod(lambda team: calls.append(team) or team)
+
+    @app.task(base=Limited, shared=False)
+    def task(team):
+        return ratequeue.current_lease().resource
+
+    teams = ["a|b", 0, None]
+    assert [task(team) for team in teams] == ["lanes/task/a%7Cb", "lanes/task/0", "lanes/task/default"]
+    assert calls == teams
+    with ratequeue.options(lane="enclosing"):
+        assert [task("own"), task(None)] == ["lanes/task/own", "lanes/task/enclosing"]
+
+    Limited.ratequeue_resource = "lanes/task/{lane}"
+    with pytest.raises(ratequeue.ConfigurationError, match="has no lane"):
+        task(None)

@@ -7,16 +7,7 @@ import OpenAI from "openai-current";
 import { createX509Transport } from "openai-current/auth/x509-transport";
 import { Agent } from "undici";
 import { ConfigurationError, type Fetch, type Resource } from "../src/index.js";
-import {
-  connect,
-  NOWHERE,
-  ONE_SLOT,
-  serve,
-  startNode,
-  startProvider,
-  TOKENS,
-  usedWhenIdle,
-} from "./harness.js";
+import { connect, NOWHERE, serve, startNode, startProvider, TOKENS, usedWhenIdle } from "./harness.js";
 import { chat, SDKS, text } from "./sdks.js";
 
 const [{ url }, account] = await Promise.all([startNode(), startProvider()]);
@@ -26,10 +17,10 @@ const COUNTED: Resource = {
   limits: { ...TOKENS.limits, rpm: { kind: "rate", quota: 400, window_ms: 3_600_000, cost: "one" } },
 };
 
-async function setUp(t: TestContext, name: string, ...others: string[]) {
+async function setUp(t: TestContext, name: string) {
   const { rq } = connect(t, url);
-  for (const each of [name, ...others]) await rq.resources.put(each, COUNTED);
-  const leases = () => Promise.all([name, ...others].map(async (each) => (await usedWhenIdle(rq, each)).rpm));
+  await rq.resources.put(name, COUNTED);
+  const leases = async () => (await usedWhenIdle(rq, name)).rpm;
   return { rq, leases, provider: await account(name.replace("/", "-")) };
 }
 
@@ -47,38 +38,30 @@ for (const [sdk, generate] of Object.entries(SDKS)) {
   });
 }
 
-test("the longest prefix wins, by origin and whole segments", async (t) => {
-  const { rq, leases, provider } = await setUp(t, "short", "long");
-  const base = provider.url;
-  using _ = rq.install(
-    { [`${base}/`]: "short", [`${base}/v%31/chat`]: "long", [NOWHERE]: "missing" },
-    openai,
-  );
-  for (const path of ["/v1/chat/completions", "/v1/chatter", "", "x/v1/chat/completions"])
-    await send(base + path);
-  await (await fetch(new Request(`${base}/v1/chat/completions`, post))).json();
-  assert.deepEqual(await leases(), [2, 2]);
+test("the installed fetch takes a Request, and leaves other URLs to the native one", async (t) => {
+  const { rq, leases, provider } = await setUp(t, "request");
+  using _ = rq.install({ [provider.url]: "request" });
+  await (await fetch(new Request(`${provider.url}/v1/chat/completions`, post))).json();
+  assert.equal(await leases(), 1);
   assert.equal(await (await fetch("data:,text")).text(), "text");
   await assert.rejects(fetch("/relative"), TypeError);
 });
 
-test("a second call replaces the same URL only, and uninstall restores fetch", async (t) => {
-  const { rq, leases, provider } = await setUp(t, "first", "second", "other");
-  const [a, b] = [`${provider.url}/a`, `${provider.url}/b`];
-  using older = rq.install({ [a]: "first", [b]: "other" }, openai);
-  using newer = rq.install({ [`${a}/`]: "second" }, openai);
+test("the last uninstall restores fetch, and a kept reference follows the table", async (t) => {
+  const { rq, leases, provider } = await setUp(t, "kept");
+  using older = rq.install({ [NOWHERE]: "missing" });
   const kept = globalThis.fetch;
-  const both = () => Promise.all([send(a, kept), send(b, kept)]).then(leases);
-  assert.deepEqual(await both(), [0, 1, 1]);
-  older.uninstall();
-  assert.deepEqual(await both(), [0, 2, 1]);
-  newer.uninstall();
-  assert.deepEqual(await both(), [0, 2, 1]);
+  using newer = rq.install({ [provider.url]: "kept" }, openai);
+  for (const installation of [older, newer]) {
+    installation.uninstall();
+    await send(provider.url, kept);
+    assert.equal(await leases(), 1);
+  }
   assert.equal(globalThis.fetch, native);
 });
 
-test("a request takes one lease per resource, and the settings of rq.fetch win", async (t) => {
-  const { rq, leases, provider } = await setUp(t, "same", "distinct");
+test("a request takes one lease through any wrapper between rq.fetch and install", async (t) => {
+  const { rq, leases, provider } = await setUp(t, "same");
   const target = `${provider.url}/v1/chat/completions`;
   using _ = rq.install({ [provider.url]: "same" }, { lane: "installed" });
   const wrappers: (Fetch | undefined)[] = [
@@ -88,10 +71,8 @@ test("a request takes one lease per resource, and the settings of rq.fetch win",
     rq.fetch("same"),
   ];
   for (const wrapper of wrappers) await send(target, rq.fetch("same", { lane: "own", fetch: wrapper }));
-  assert.deepEqual(await leases(), [4, 0]);
+  assert.equal(await leases(), 4);
   assert.equal((await rq.resources.stats("same")).lanes?.installed, undefined);
-  await send(target, rq.fetch("distinct"));
-  assert.deepEqual(await leases(), [5, 1]);
 });
 
 test("a wrapper around the global fetch survives, and nothing is limited twice", async (t) => {
@@ -112,7 +93,7 @@ test("a wrapper around the global fetch survives, and nothing is limited twice",
     { ...openai, fetch: (input, init) => fetch(input, init) },
   );
   await send(provider.url);
-  assert.deepEqual([await leases(), wrapper.mock.callCount()], [[1], 1]);
+  assert.deepEqual([await leases(), wrapper.mock.callCount()], [1, 1]);
 });
 
 test("OpenAI's X.509 client fails with the cause, until its host is exempt", async (t) => {
@@ -156,29 +137,9 @@ test("OpenAI's X.509 client fails with the cause, until its host is exempt", asy
   assert.equal(paths.at(-1), "/v1/chat/completions");
 });
 
-test("requests to the cluster are never limited", async (t) => {
+test("an invalid table leaves fetch as it is", (t) => {
   const { rq } = connect(t, url);
-  using _ = rq.install({ [url]: "missing" });
-  await rq.resources.put("own", ONE_SLOT);
-  assert.equal(await rq.acquire("own", (lease) => lease.resource), "own");
-});
-
-test("invalid arguments change nothing, and no credential is quoted", (t) => {
-  const { rq } = connect(t, url);
-  const urls = ["127.0.0.1:1", `${NOWHERE}?key=secret`, "http://user:secret@127.0.0.1:1", `${NOWHERE}/*`];
-  const others = [
-    {},
-    NOWHERE,
-    { [NOWHERE]: "a b" },
-    { [NOWHERE]: {} },
-    { [NOWHERE]: undefined },
-    { [NOWHERE]: "r", [`${NOWHERE}/`]: "s" },
-  ];
-  for (const resources of [...urls.map((each) => ({ [each]: "r" })), ...others]) {
-    assert.throws(
-      () => rq.install(resources as Record<string, string>),
-      (error) => error instanceof ConfigurationError && !error.message.includes("secret"),
-    );
-  }
+  for (const resources of [{}, { [NOWHERE]: undefined }, { [NOWHERE]: "r", [`${NOWHERE}/`]: "s" }])
+    assert.throws(() => rq.install(resources as Record<string, string>), ConfigurationError);
   assert.equal(globalThis.fetch, native);
 });

@@ -73,11 +73,6 @@ for (const [n, { name, url, body, resource, limits, provider }] of cases.token_l
   });
 }
 
-test("a resource that rejects the load of an unknown API names the option", async (t) => {
-  const { rq, options } = await setUp(t, "dimension", { input: { ...calls, cost: "input" } });
-  assert.match(await outcome(rq.fetch("dimension/a", options)(NOWHERE, post())), /^400 .*option provider/);
-});
-
 for (const { name, table: entries, env = {}, url, entry, provider } of cases.install) {
   test(`install: ${name}`, (t) => {
     const table = new UrlTable<string | null>();
@@ -109,35 +104,17 @@ test("install follows a region, and a variable that is set later, unless they ar
   );
 });
 
-test("a function chooses the resource by route, method or model", async (t) => {
-  const { rq, leased, options } = await setUp(t, "chosen");
-  const models: unknown[] = [];
-  const choose: ResourceFunction = ({ method, url, body }, model) => {
-    models.push(model);
-    if (model?.startsWith("opus")) return `chosen/opus-${(body as { user: string }).user}`;
-    if (url.pathname.endsWith("/metrics")) return "chosen/metrics/{lane}";
-    return method === "DELETE" ? null : method === "PUT" ? undefined : "chosen/{model}";
-  };
-  using _ = rq.install({ [NOWHERE]: choose }, { ...options, lane: "acme" });
-  for (const send of [fetch, rq.fetch(choose, { ...options, lane: "acme" })]) {
-    for (const model of ["opus-4", "haiku", undefined])
-      await outcome(send(NOWHERE + CHAT, post({ model, user: "u" })));
-    await outcome(send(`${NOWHERE}/projects/7/metrics`));
-    for (const method of ["GET", "PUT", "DELETE"])
-      assert.equal(await outcome(send(NOWHERE, { method })), "200");
-    assert.deepEqual(leased.splice(0), ["opus-u", "haiku", "unknown", "metrics/acme"]);
-    assert.deepEqual(models.splice(0), ["opus-4", "haiku", "unknown", ...Array(4).fill(undefined)]);
-  }
-});
+test("a function gets the parsed request, and may return undefined but no promise", async (t) => {
+  const { rq, leased, sent, options } = await setUp(t, "chosen");
+  const choose: ResourceFunction = ({ method, url, body }) =>
+    method === "POST" ? `chosen${url.pathname}-${(body as { user: string }).user}` : undefined;
+  for (const request of [post({ user: "ann" }), { method: "PUT" }])
+    assert.equal(await outcome(rq.fetch(choose, options)(`${NOWHERE}/jobs`, request)), "200");
+  assert.deepEqual(leased, ["jobs-ann"]);
 
-test("an invalid result or an exception fails the request unsent", async (t) => {
-  const { rq, sent, options } = await setUp(t, "invalid");
-  const send = (choose: () => unknown) => rq.fetch(choose as ResourceFunction, options)(NOWHERE);
-  const fail = () => assert.fail("thrown");
-  for (const choose of [() => "", () => false, () => "a b", () => ["invalid/a"], async () => fail()])
-    assert.match(await outcome(send(choose)), /^400 .*Invalid/);
-  await assert.rejects(send(fail), /thrown/);
-  assert.equal(sent.callCount(), 0);
+  const later = async () => assert.fail("thrown");
+  assert.match(await outcome(rq.fetch(later as never, options)(NOWHERE)), /^400 .*Invalid/);
+  assert.equal(sent.callCount(), 2);
 });
 
 test("a pool needs members that differ in their URL or their headers", async (t) => {

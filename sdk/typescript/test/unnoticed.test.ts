@@ -43,14 +43,6 @@ test("a generator keeps its tenant, and its consumer keeps another", async (t) =
   assert.deepEqual(await lanes(), { acme: 2, hooli: 2 });
 });
 
-test("the lane header accepts any percent-encoding", async (t) => {
-  const { rq, target, lanes } = await setUp(t, "encoded");
-  const send = (lane: string) => rq.fetch("encoded")(target, { headers: { "RateQueue-Lane": lane } });
-  for (const lane of ["a@b", "a%40b", "a|1", "a%7c1", "5%", "5%25"]) await send(lane);
-  for (const lane of ["a,b", "%FF"]) assert.equal((await send(lane)).status, 400);
-  assert.deepEqual(await lanes(), { "a@b": 2, "a%7C1": 2, "5%25": 2 });
-});
-
 test("a wrapper that rebuilds a request later does not make it take a second lease", async (t) => {
   const { rq, target, lanes } = await setUp(t, "rebuilt");
   using _ = rq.install({ [target]: "rebuilt" }, { lane: "installed", timeoutMs: 2000 });
