@@ -3,10 +3,11 @@
 import base64
 import hashlib
 import json
-from contextlib import suppress
 
 import pytest
+
 from driver import table
+from driver.chats import CLOSED_PORT
 from driver.client import Client
 from driver.limited import INTEGRATIONS, kind_of
 from driver.worker import Failure
@@ -14,8 +15,6 @@ from driver.worker import Failure
 SUITE = table("wire")
 CASES = [{**SUITE["defaults"], **case} for case in SUITE["cases"]]
 RESULTS = {"Blocked": "blocked", "Unavailable": "unavailable", "NotFound": "not-found", "TransportError": "failed"}
-REFUSED = "http://127.0.0.1:2"
-"""A closed port that `fetch` allows."""
 IDLE_MAX_S = 120
 """The time after which the proxy closes a connection whose client reads nothing. The packages wait for less."""
 
@@ -74,7 +73,7 @@ def test_wire(via, case, account, request):
     name = node.create(limits=case.get("limits", SUITE["limits"]), **settings)
     resource = name if case.get("fixed_name") else name.replace("/m", "/{model}")
     provider = account(script=case.get("script", []))
-    upstream = REFUSED if case.get("refused") else provider.url
+    upstream = CLOSED_PORT if case.get("refused") else provider.url
 
     if "outage" in case:
         limited = limit_before_an_outage(via, node, name, resource, upstream, case)
@@ -109,13 +108,17 @@ def test_wire(via, case, account, request):
 
 @pytest.mark.simulated
 @pytest.mark.parametrize("case", [case for case in CASES if "whose model has no resource" in case["name"]])
-def test_a_model_outside_the_keys_scope_counts_as_one_without_a_resource(via, case, account, auth_node):
-    key = auth_node.worker_key("scoped", scopes=[{"action": "acquire", "resources": ["scoped/m"]}])["key"]
+@pytest.mark.parametrize("is_valid", [True, False], ids=["scoped key", "unknown key"])
+def test_a_model_that_the_key_may_not_acquire_fails_too(via, case, is_valid, account, auth_node):
+    scopes = [{"action": "acquire", "resources": ["scoped/m"]}]
+    key = auth_node.worker_key("scoped", scopes=scopes)["key"] if is_valid else "rq_wrong"
     provider = account(script=case.get("script", []))
     if via.name == "proxy":
         limited = via.limit(auth_node.url, "scoped/{model}", provider.url, api_key=key)
     else:
         limited = via.limit(Client(via.worker, auth_node.url, api_key=key), "scoped/{model}", provider.url)
-    with suppress(Failure):
+    with pytest.raises(Failure) as raised:
         limited.send(case["path"], body_of(case), method=case["method"], headers=case["headers"]).read()
-    assert provider.counts()["requests"] == case["expect"]["sent"]
+    assert provider.counts()["requests"] == 0
+    # As a response, the error must not look like the provider's rejection of its own key.
+    assert "httpx" in via.name or raised.value["status"] == 500

@@ -107,7 +107,8 @@ class Limited:
         response = Response(self._worker, handle, head)
         if code := response.headers.get("ratequeue-error"):
             kind = "NotFound" if code == "resource-not-found" else _KINDS.get(response.status, code)
-            raise Failure({**head, "kind": kind, "code": code, "message": response.read().decode()})
+            fields = {"kind": kind, "code": code, "budget": response.headers.get("ratequeue-budget")}
+            raise Failure({**head, **fields, "message": response.read().decode()})
         return response
 
 
