@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::setup::{
     DEAD_URL, ProxyProcess, RESOURCE, Setup, USAGE, Upstream, assert_rejected, send,
 };
-use crate::harness::{Node, run};
+use crate::harness::Node;
 
 /// The price of the first estimate of a chat request: 10 tokens of input and 200 of output.
 const ESTIMATE: u64 = 2_025;
@@ -164,57 +164,7 @@ async fn responses_without_usage_warn_once_and_a_background_one_bills_its_maximu
 }
 
 /// A stream event with one token of text, and no usage.
-pub const TEXT_EVENT: &str = "data: {\"choices\": [{\"delta\": {\"content\": \"42\"}}]}\n\n";
-
-/// Returns the part of the monthly spend that is based on estimates instead of reported usage.
-pub async fn estimated_spend(setup: &Setup) -> u64 {
-    let usage = setup.node.client.get("/v1/usage?period=month").await.body;
-    usage["items"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .filter_map(|row| row["estimated_spend"].as_u64())
-        .sum()
-}
-
-#[tokio::test]
-async fn a_stopped_stream_is_billed_an_estimate_and_its_limits_keep_the_reservation() {
-    let setup = start_with_budget(1_000_000, &["--provider", "azure"]).await;
-    let (mut response, mut peer) = setup.stream("").await;
-    peer.chunk(TEXT_EVENT).await;
-    response.chunk().await.unwrap();
-    drop(response);
-    // Azure counts the prompt plus `max_tokens` on arrival, so the token limit keeps 10 + 500.
-    assert_eq!([spent(&setup).await, setup.tokens_used().await], [ESTIMATE, 510]);
-
-    // A response with usage adds to the spend, but not to its estimated part.
-    setup.exchange(200, "", USAGE).await.text().await.unwrap();
-    assert_eq!(spent(&setup).await, ESTIMATE + 330);
-    assert_eq!(estimated_spend(&setup).await, ESTIMATE);
-}
-
-#[tokio::test]
-async fn a_request_that_is_cancelled_before_it_is_sent_costs_nothing() {
-    let setup = start_with_budget(1_000_000, &[]).await;
-    // The upstream never completes the TLS handshake.
-    let silent = Upstream::start().await;
-    let upstream = silent.url.replace("http:", "https:");
-    let certs = setup.node.test_dir().path().join("upstream");
-    run(&["cert", "ca", "--name", "dev", "--dir", certs.to_str().unwrap()], &[]).await;
-    let ca = format!("--upstream-ca={}/ca.crt", certs.display());
-    let proxy = ProxyProcess::start(&setup.node.url(), &upstream, "llm/m", &[&ca]).await;
-    let client = proxy.raw_chat().await;
-    proxy.wait_for_metric("in_flight 1").await;
-    drop(client);
-    assert_eq!(spent(&setup).await, 0);
-    assert_eq!(setup.wait_for_stat("/held", 0).await["limits"]["rpm"]["used"], 0);
-
-    // In contrast, a request that has reached the upstream is billed its estimate.
-    let client = setup.proxy.raw_chat().await;
-    let _received = setup.upstream.next().await;
-    drop(client);
-    assert_eq!(spent(&setup).await, ESTIMATE);
-}
+const TEXT_EVENT: &str = "data: {\"choices\": [{\"delta\": {\"content\": \"42\"}}]}\n\n";
 
 #[tokio::test]
 async fn slow_a_shutdown_during_an_outage_logs_the_lost_report() {

@@ -1,4 +1,5 @@
-//! The proxy process, and an upstream whose responses a test writes byte by byte.
+//! The proxy process, and an upstream whose responses a test writes byte by byte. A test that only
+//! needs a provider's responses belongs in `sdk/conformance`.
 
 use std::fs::{self, File};
 use std::process::Stdio;
@@ -24,7 +25,7 @@ pub const CHAT: &str = r#"{"model": "m", "max_tokens": 500, "messages": [{"conte
 /// A response body that reports 42 tokens of usage.
 pub const USAGE: &str = r#"{"usage": {"prompt_tokens": 12, "completion_tokens": 30}}"#;
 /// The head of a streamed response, without the blank line that ends it.
-pub const STREAM_HEAD: &str =
+const STREAM_HEAD: &str =
     "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n";
 
 pub async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
@@ -211,11 +212,6 @@ impl Setup {
         Self { node, upstream, proxy }
     }
 
-    /// Replaces the resource.
-    pub async fn define(&self, resource: Value) {
-        self.node.client.put(&format!("/v1/resources/{RESOURCE}"), resource).await.is(200);
-    }
-
     /// Changes the resource.
     pub async fn patch(&self, patch: Value) {
         self.node.client.patch(&format!("/v1/resources/{RESOURCE}"), patch).await.is(200);
@@ -265,11 +261,6 @@ impl Setup {
     pub async fn tokens_used(&self) -> Value {
         self.wait_for_stat("/held", 0).await["limits"]["tokens"]["used"].clone()
     }
-}
-
-/// A rate limit of `quota` per minute, which counts `cost`.
-pub fn per_minute(cost: &str, quota: u64) -> Value {
-    json!({"kind": "rate", "quota": quota, "window_ms": 60_000, "cost": cost})
 }
 
 /// Waits until the field of the stats at the JSON `pointer` has this value, and returns the stats.

@@ -1,8 +1,5 @@
 //! The time for which a request waits, and the delay that a rejection states.
 
-use std::time::Duration;
-
-use ratequeue_test_clock::simulate;
 use serde_json::json;
 
 use super::budgets::start_with_budget;
@@ -71,41 +68,4 @@ async fn a_short_delay_is_also_in_the_standard_headers() {
         .map(|name| response.headers()[name].to_str().unwrap().parse::<u64>().unwrap());
     assert!((1..=2_000).contains(&ms), "{ms}");
     assert_eq!([seconds, own], [ms.div_ceil(1_000); 2]);
-}
-
-/// Makes Anthropic reject a request with this status, which pauses the resource for 50 s.
-async fn pause_with(setup: &Setup, status: u16) {
-    let response = send(setup.proxy.chat_at("/v1/messages"));
-    setup.upstream.next().await.1.respond(status, "retry-after: 50\r\n", "{}").await;
-    assert_eq!(response.await.unwrap().status(), status);
-    assert!(setup.wait_for_stat("/held", 0).await["paused"].is_object());
-}
-
-#[tokio::test]
-async fn a_request_reaches_an_overloaded_provider_unless_the_proxy_has_an_explicit_wait() {
-    let setup = Setup::start(&[]).await;
-    let (node, flags) = (setup.node.url(), ["--wait", "1m"]);
-    let patient = ProxyProcess::start(&node, &setup.upstream.url, "llm/m", &flags).await;
-    pause_with(&setup, 529).await;
-    let _waiter = send(patient.chat());
-    setup.wait_for_stat("/queue_depth", 1).await;
-
-    let response = send(setup.proxy.chat_at("/v1/messages"));
-    let (forwarded, peer) = setup.upstream.next().await;
-    assert!(forwarded.starts_with("POST /v1/messages "), "{forwarded}");
-    peer.respond(529, "retry-after: 50\r\n", "overloaded").await;
-    assert_eq!(response.await.unwrap().text().await.unwrap(), "overloaded");
-    assert_eq!(setup.wait_for_stat("/held", 0).await["queue_depth"], 1);
-}
-
-#[tokio::test]
-async fn a_request_without_an_explicit_wait_still_waits_after_a_429() {
-    simulate!();
-    let setup = Setup::start(&[]).await;
-    pause_with(&setup, 429).await;
-    let _waiter = send(setup.proxy.chat_at("/v1/messages"));
-    setup.wait_for_stat("/queue_depth", 1).await;
-    // After an overload, a request passes within a second.
-    tokio::time::sleep(Duration::from_millis(1_500)).await;
-    assert_eq!(setup.node.client.stats(RESOURCE).await["queue_depth"], 1);
 }

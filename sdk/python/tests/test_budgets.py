@@ -396,34 +396,6 @@ def test_the_stats_of_a_template_are_filtered_and_paged(priced, client, monkeypa
             client.templates.stats(s.prefix[:-1], invalid)
 
 
-@pytest.mark.parametrize(
-    ("path", "body", "price", "spend"),
-    [
-        ("/v1/audio/speech", {"model": "m", "input": "Grüße"}, "characters", 50),
-        ("/v1/audio/transcriptions", {"model": "m"}, "seconds", 610),
-        ("/v1/batches", {"model": "m"}, "one", 10),
-    ],
-)
-def test_paid_work_needs_its_price(path, body, price, spend, priced, client):
-    s = priced(script=[{"status": 200, "body": {"usage": {"type": "duration", "seconds": 60.5}}}] * 2)
-    with s.wrap(httpx.Client(), provider="openai") as http:
-        with pytest.raises(ratequeue.ConfigurationError, match=price):
-            http.post(s.url + path, json=body)
-        assert s.account.counts()["requests"] == 0
-        for amount in (0, "10.00"):
-            client.resources.patch(s.name, {"prices": {price: amount}})
-            http.post(s.url + path, json=body)
-    [row] = client.daily_usage(prefix=s.name)
-    assert (spent(s), row["estimated_spend"], row["leases"]) == (spend, 0, 2)
-
-
-def test_a_background_response_needs_a_maximum(priced):
-    s = priced()
-    with s.wrap(httpx.Client()) as http, pytest.raises(ratequeue.ConfigurationError, match="max_output_tokens"):
-        http.post(s.url + "/v1/responses", json={"model": "m", "background": True})
-    assert s.account.counts()["requests"] == 0
-
-
 def test_report_from_bills_the_length_of_a_transcription(make, client):
     with client.acquire(make(prices={"seconds": "100.00"}), {"seconds": 60}) as lease:
         lease.report_from({"usage": {"type": "duration", "seconds": 600}})

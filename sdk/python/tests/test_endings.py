@@ -1,4 +1,4 @@
-"""The bill of a lease that does not end normally, with a real node."""
+"""The bill of a lease that Python's runtime ends: by garbage collection, cancellation, or the end of a loop or a process."""
 
 import asyncio
 import gc
@@ -13,7 +13,6 @@ import httpx
 import httpx2
 import pytest
 import requests
-from gateway import gateway, problem
 from waiting import eventually
 
 import ratequeue
@@ -44,9 +43,8 @@ def priced(setup, client):
 
 
 @pytest.fixture
-def gate(ratequeue_node):
-    with gateway(ratequeue_node.url) as gate:
-        yield gate
+def gate(scripted, ratequeue_node):
+    return scripted.gateway(ratequeue_node.url)
 
 
 def bill(s):
@@ -60,11 +58,6 @@ def open_stream(http, s):
     chunks = response.iter_raw()
     next(chunks)
     return response, chunks
-
-
-def closed(s):
-    with s.wrap(httpx.Client(), provider="azure") as http:
-        open_stream(http, s)[0].close()
 
 
 def dropped(s):
@@ -121,9 +114,7 @@ next(chunks)
 @pytest.mark.simulated
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.parametrize(("event", "expected"), [(USAGE, MEASURED), (TEXT, GUESSED)], ids=["usage", "text"])
-@pytest.mark.parametrize(
-    "end", [closed, dropped, collected_under_the_locks, left_to_the_end_of_the_loop, left_to_the_exit]
-)
+@pytest.mark.parametrize("end", [dropped, collected_under_the_locks, left_to_the_end_of_the_loop, left_to_the_exit])
 def test_every_ending_reports_what_was_read(end, event, expected, priced):
     s = priced(event)
     end(s)
@@ -232,13 +223,15 @@ def test_a_grant_that_the_exit_has_abandoned_is_not_entered(priced, gate):
     assert bill(s) == (0, 0)
 
 
-def fail_releases(seen):
-    return problem(503, "no-quorum") if seen.action.startswith("release") else None
+def fail_releases(request):
+    return "503 no-quorum" if request.kind.startswith("release") else None
 
 
 @pytest.mark.simulated
-@pytest.mark.parametrize("bound", [pytest.param(None, marks=pytest.mark.own_node), "RETRY_FOR", "DUE_MAX"])
-def test_a_report_outlives_an_outage_and_its_event_loop_or_is_logged(bound, priced, gate, monkeypatch, caplog):
+@pytest.mark.parametrize("bound", [pytest.param(None, marks=pytest.mark.own_node), "DUE_MAX"])
+def test_a_report_outlives_an_outage_and_its_event_loop_or_is_logged(
+    bound, priced, gate, scripted, monkeypatch, caplog
+):
     monkeypatch.setattr(resender, "INTERVAL", 0.05)
     if bound:
         monkeypatch.setattr(outbox, bound, 0)
@@ -253,12 +246,12 @@ def test_a_report_outlives_an_outage_and_its_event_loop_or_is_logged(bound, pric
             lease.feedback(observed={"requests": 0}, defer=True)
 
     asyncio.run(run())
-    gate.intercept = lambda seen: None
+    gate.intercept = lambda _: None
     if bound:
         eventually("the loss is logged", lambda: f"lane acme, spend 6500, report {{'used': {USED}" in caplog.text)
     else:
         assert (bill(s), caplog.text) == (MEASURED, "")
-        assert gate.bodies("release")[-1] == {"used": USED}
+        assert scripted.bodies("release")[-1] == {"used": USED}
 
 
 @pytest.mark.simulated
@@ -274,7 +267,7 @@ def test_a_waiter_that_is_cancelled_in_an_outage_is_released_after_its_event_loo
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(run())
     s.client.resources.resume(s.name)
-    gate.intercept = lambda seen: None
+    gate.intercept = lambda _: None
     assert bill(s) == (0, 0)
 
 
@@ -282,7 +275,7 @@ def test_a_waiter_that_is_cancelled_in_an_outage_is_released_after_its_event_loo
 def test_an_exit_has_time_for_all_its_leases_and_waiters(priced, gate):
     s, count = priced(), 8
     s.client.resources.patch(s.name, {"limits": {"slots": {"kind": "concurrency", "quota": count}}})
-    gate.intercept = lambda seen: time.sleep(0.4) if seen.action == "release" else None
+    gate.intercept = lambda request: time.sleep(0.4) if request.kind == "release" else None
     code = f"""
 import threading, time
 held = [client.acquire(name, {LOAD}, retry_timeout=20).open() for _ in range({count})]
@@ -329,13 +322,3 @@ def test_report_from_marks_an_estimate(events, estimated, priced):
     assert bill(s) == (FEE + 97, estimated)
     [row] = s.client.daily_usage(prefix=s.name)
     assert row.get("unpriced") == (["flex_input", "flex_output"] if "service_tier" in events[0] else None)
-
-
-def test_a_budget_of_tokens_warns_about_a_stream_without_usage(setup, make, caplog):
-    s = setup()
-    budget = make(limits={"tokens": {"kind": "rate", "quota": 10**6, "window_ms": 60_000}})
-    s.client.resources.patch(s.name, {"shadow_budgets": [budget]})
-    with s.wrap(httpx.Client()) as http:
-        for _ in range(2):
-            http.post(s.url + PATH, json={**CHAT, "stream": True, "stream_options": {"include_usage": False}})
-    assert caplog.text.count("has no usage") == 1

@@ -1,4 +1,4 @@
-"""A program reaches its fallback: a provider's outage and RateQueue's own errors arrive as the SDK's errors."""
+"""A program reaches its fallback: RateQueue's own errors arrive as the SDK's errors."""
 
 import asyncio
 import pickle
@@ -8,7 +8,6 @@ import httpx
 import httpx2
 import openai
 import pytest
-from gateway import gateway
 from google import genai
 from test_wrap import CHAT, PATH, PROMPT, SDKS, chat, close, done
 
@@ -19,79 +18,16 @@ SLOT = {"slots": {"kind": "concurrency", "quota": 1}}
 
 
 @pytest.fixture
-def gate(ratequeue_node):
-    with gateway(ratequeue_node.url) as gate:
-        yield gate
-
-
-@pytest.fixture
-def observed(gate):
-    """A client whose requests the gateway records."""
-    with ratequeue.Client(gate.url) as client:
+def observed(scripted, ratequeue_node):
+    """A client whose requests a gateway records."""
+    with ratequeue.Client(scripted.gateway(ratequeue_node.url).url) as client:
         yield client
-
-
-def acquires(gate):
-    """Counts the acquires, without their polls."""
-    return len({each.key for each in gate.seen if each.action == "acquire"})
-
-
-def responding(status, **headers):
-    return httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(status, headers=headers)))
-
-
-def test_only_a_request_without_a_timeout_tries_in_an_outage(observed, gate, make):
-    name = make()
-    with responding(200) as http:
-        ratequeue.wrap(http, name, client=observed).get("https://api.test", timeout=5)
-        ratequeue.wrap(http, name, client=observed, timeout=5).get("https://api.test")
-        with ratequeue.options(timeout=5):
-            ratequeue.wrap(http, name, client=observed).get("https://api.test")
-    observed.acquire(name).open().release()
-    assert [each.get("try_in_outage") for each in gate.bodies("acquire")] == [True, None, None, None]
-
-
-@pytest.mark.parametrize(
-    ("status", "headers", "outcome", "overloaded"),
-    [
-        (200, {}, "ok", None),
-        (500, {}, "failed", None),
-        (503, {}, "failed", True),
-        (503, {"ratequeue-error": "unavailable"}, "failed", None),
-    ],
-)
-def test_a_release_states_its_outcome_and_any_overload(status, headers, outcome, overloaded, observed, gate, make):
-    with responding(status, **headers) as http:
-        ratequeue.wrap(http, make(), client=observed).get("https://api.test")
-    assert [(each["outcome"], each.get("overloaded")) for each in gate.bodies("release")] == [(outcome, overloaded)]
-
-
-def test_a_plain_lease_states_only_an_outcome_that_it_was_given(observed, gate, make):
-    name = make()
-    for outcomes in ([], ["ok"], ["ok", "failed"]):
-        with observed.acquire(name) as lease:
-            for outcome in outcomes:
-                lease.feedback(outcome=outcome, defer=True)
-    assert [each.get("outcome") for each in gate.bodies("release")] == [None, "ok", "failed"]
-
-
-@pytest.mark.simulated
-def test_an_outage_reaches_a_request_without_a_timeout(setup):
-    # The pause must outlast the test, so that the request with a timeout has something to wait for.
-    s = setup(reject_fraction=1, stray_status=529, stray_delay_s=50)
-    s.client.resources.put(s.name, ratequeue.presets.anthropic(rpm=6000, itpm=10**7, otpm=10**7))
-    with s.wrap(anthropic.Anthropic(api_key="mock", base_url=s.url, max_retries=0)) as wrapped:
-        for _ in range(10):
-            with pytest.raises(anthropic.OverloadedError):
-                wrapped.messages.create(**CHAT)
-        with ratequeue.options(timeout=0.05), pytest.raises(ratequeue.WaitTimeout):
-            wrapped.messages.create(**CHAT)
 
 
 @pytest.mark.simulated
 @pytest.mark.parametrize("name", STAINLESS)
 @pytest.mark.parametrize("kind", [ratequeue.WaitTimeout, ratequeue.QueueFull, ratequeue.Paused, ratequeue.Rejected])
-def test_a_blocked_request_is_the_sdks_rate_limit_error_and_is_not_retried(name, kind, setup, observed, gate):
+def test_a_blocked_request_is_the_sdks_rate_limit_error_and_is_not_retried(name, kind, setup, observed, scripted):
     s, sdk, package = setup(), SDKS[name], anthropic if "anthropic" in name else openai
     s.client.resources.put(s.name, {"limits": SLOT, "queue": {"max_waiting": 0 if kind is ratequeue.QueueFull else 1}})
 
@@ -110,7 +46,7 @@ def test_a_blocked_request_is_the_sdks_rate_limit_error_and_is_not_retried(name,
     assert isinstance(error, package.RateLimitError)
     assert (error.status_code, error.message, error.request.method) == (429, str(error), "POST")
     assert error.code == error.response.headers["ratequeue-error"] == error.body.get("error", error.body)["code"]
-    assert acquires(gate) == 1
+    assert len(scripted.keys("acquire") | scripted.keys("cleanup")) == 1
 
     pickled = pickle.dumps(error)
     assert (type(pickle.loads(pickled)), pickle.loads(pickled).violated) == (kind, error.violated)
@@ -144,7 +80,7 @@ def test_an_sdk_that_retries_every_exception_gets_a_final_response(setup, make):
 
 @pytest.mark.simulated
 @pytest.mark.parametrize("is_async", [False, True])
-def test_googles_sdk_does_not_retry_a_timeout_under_install(is_async, setup, observed, gate):
+def test_googles_sdk_does_not_retry_a_timeout_under_install(is_async, setup, observed, scripted):
     s = setup()
     s.client.resources.pause(s.name)
     retries = {"attempts": 3, "initial_delay": 0.001, "jitter": 0.001}
@@ -157,11 +93,11 @@ def test_googles_sdk_does_not_retry_a_timeout_under_install(is_async, setup, obs
 
     with client, ratequeue.install({s.url: s.name}, client=observed, timeout=0.01):
         asyncio.run(call())
-    assert acquires(gate) == 1
+    assert len(scripted.keys("acquire") | scripted.keys("cleanup")) == 1
 
 
 @pytest.mark.simulated
-def test_a_pool_does_not_retry_its_own_timeout(observed, gate, make):
+def test_a_pool_does_not_retry_its_own_timeout(observed, scripted, make):
     members = {make(): openai.OpenAI(api_key=key, base_url="http://api.test") for key in "ab"}
     for name in members:
         observed.resources.pause(name)
@@ -171,7 +107,7 @@ def test_a_pool_does_not_retry_its_own_timeout(observed, gate, make):
     ):
         chat(pool, False)
     assert isinstance(caught.value, openai.RateLimitError)
-    assert acquires(gate) == 1
+    assert len(scripted.keys("acquire") | scripted.keys("cleanup")) == 1
 
 
 AZURE = {"azure_endpoint": "https://a.test", "api_version": "1"}

@@ -73,14 +73,6 @@ def test_the_read_ahead_ends_with_a_close_and_keeps_an_error(end, setup, monkeyp
     asyncio.run(run())
 
 
-def test_waiting_for_the_provider_is_not_idle_time(setup, monkeypatch):
-    monkeypatch.setattr(idle, "IDLE_MAX", 0.5)
-    s = setup(latency_s=2.4)
-    with s.wrap(SDKS["openai"].make(s.url)) as client:
-        assert len(list(chat(client, True))) == 5
-    assert s.charged() == ONE_CALL
-
-
 def test_a_blocking_stream_stays_readable_after_its_lease_has_ended(setup, monkeypatch):
     monkeypatch.setattr(idle, "IDLE_MAX", 0.2)
     s = setup(latency_s=0.1)

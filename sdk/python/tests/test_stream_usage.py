@@ -1,4 +1,4 @@
-"""A billed chat stream asks for its usage, in every HTTP library. ``test_provider_cases.py`` has the rules."""
+"""A billed chat stream asks for its usage, in every HTTP library. ``sdk/conformance`` has the shared cases."""
 
 import base64
 import gzip
@@ -88,22 +88,6 @@ def test_a_streamed_response_of_requests_hides_the_chunk(priced):
     assert invoice(s) == (ONE_CALL, 0)
 
 
-@pytest.mark.parametrize("choice", [True, False])
-def test_the_programs_own_choice_holds(choice, priced):
-    s, body = priced(), {**STREAM, "stream_options": {"include_usage": choice}}
-    with s.wrap(httpx.Client()) as http:
-        assert ('"usage"' in http.post(s.url + PATH, json=body).text) == choice
-    assert last_body(s) == body
-    assert invoice(s) == ((ONE_CALL, 0) if choice else (0, ONE_CALL))
-
-
-def test_a_stream_without_a_bill_is_not_changed(setup):
-    s = setup()
-    with s.wrap(httpx.Client()) as http:
-        http.post(s.url + PATH, json=STREAM)
-    assert last_body(s) == STREAM
-
-
 @each_post
 def test_a_server_that_rejects_the_field_gets_the_original_from_then_on(post, priced):
     s = priced(script=[UNKNOWN_FIELD], gzip=True)
@@ -123,13 +107,6 @@ def test_another_error_reaches_the_program_intact(post, priced):
         status, body = post(s.url + PATH, STREAM)
     assert (status, json.loads(body), s.account.counts()["requests"]) == (400, error, 1)
     assert invoice(s) == (0, 0)
-
-
-def test_an_error_that_only_quotes_the_field_does_not_turn_the_usage_off(priced):
-    s = priced(script=[UNKNOWN_FIELD] * 2)
-    with s.wrap(httpx.Client()) as http:
-        assert [http.post(s.url + PATH, json=STREAM).status_code for _ in range(2)] == [400, 200]
-    assert (s.account.counts()["requests"], invoice(s)) == (3, (ONE_CALL, 0))
 
 
 def test_a_retry_of_urllib3_keeps_its_tenant_and_hides_the_chunk(priced):

@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 import gc
 import inspect
-import logging
 import pickle
+import threading
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from typing import Any, Callable
@@ -21,6 +21,7 @@ import openai
 import pytest
 import requests
 from cluster import nowhere
+from driver.scripted import Request, Scripted
 from google import genai
 from requests.adapters import HTTPAdapter
 from setups import NewSetup, Setup
@@ -31,6 +32,7 @@ import ratequeue
 from ratequeue import _usage
 from ratequeue.httpx_transport import RateQueueTransport
 from ratequeue.requests_adapter import RateQueueAdapter
+from ratequeue.testing import Node
 
 PROMPT = "abcd" * 10
 MESSAGES = [{"role": "user", "content": PROMPT}]
@@ -189,15 +191,6 @@ def test_a_queue_timeout_reaches_the_application_once(sdk: Sdk, setup: NewSetup)
 
 
 @pytest.mark.simulated
-def test_a_stream_that_is_closed_early_keeps_its_charge(setup: NewSetup) -> None:
-    s = setup(latency_s=20)
-    with s.wrap(SDKS["openai"].make(s.url)) as client, chat(client, True) as stream:
-        assert next(stream).choices[0].delta.content
-        assert s.account.counts()["active"] == 1, "the stream was buffered"
-    assert s.charged() == {**ONE_CALL, "output": 100}
-
-
-@pytest.mark.simulated
 def test_time_in_the_queue_is_not_part_of_the_http_timeout(setup: NewSetup) -> None:
     s = setup()
     s.client.resources.put(
@@ -206,28 +199,6 @@ def test_time_in_the_queue_is_not_part_of_the_http_timeout(setup: NewSetup) -> N
     with s.wrap(openai.OpenAI(api_key="mock", base_url=s.url, timeout=1, max_retries=0)) as client:
         assert client.timeout == 1
         assert all(chat(client, False).usage for _ in range(2))
-
-
-def test_output_without_a_maximum_follows_earlier_responses(setup: NewSetup) -> None:
-    s = setup()
-    reserved = []
-    with s.wrap(SDKS["openai"].make(s.url)) as client:
-        for _ in range(2):
-            stream = client.chat.completions.create(model="m", messages=MESSAGES, stream=True)
-            reserved += [lease["load"]["output"] for lease in s.client.leases(s.name)]
-            assert list(stream)
-    assert reserved == [200, 20]
-
-
-def test_a_request_that_generates_nothing(setup: NewSetup) -> None:
-    s = setup()
-    with SDKS["openai"].make(s.url) as original:
-        s.wrap(original).models.list()
-        assert s.charged()["requests"] == 0, "without a model there is no resource"
-        client = ratequeue.wrap(original, s.name, client=s.client)
-        client.models.list()
-        client.with_options(max_retries=0).files.create(file=b"text", purpose="batch")
-    assert s.charged() == {"requests": 2, "input": 0, "output": 0}
 
 
 @pytest.mark.simulated
@@ -317,21 +288,6 @@ def test_a_response_that_the_transport_has_already_read(setup: NewSetup) -> None
     assert s.charged() == ONE_CALL
 
 
-@each_library
-def test_a_malformed_response_keeps_the_charge_and_logs_once(
-    kind: Any, setup: NewSetup, caplog: pytest.LogCaptureFixture
-) -> None:
-    bodies = ["<html>", {"usage": "none"}, {"usage": {"prompt_tokens": -1, "completion_tokens": 2**70}}]
-    s = setup(script=[{"status": 200, "headers": {"x-ratelimit-remaining-tokens": "many"}, "body": b} for b in bodies])
-    with s.wrap(kind()) as http:
-        assert [http.post(s.url + PATH, json=CHAT).status_code for _ in bodies] == [200] * 3
-    assert s.charged() == {"requests": 3, "input": 30, "output": 300}
-    warnings = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
-    assert len(warnings) == 2
-    assert "x-ratelimit-remaining-tokens" in warnings[0]
-    assert "no usage" in warnings[1]
-
-
 @pytest.mark.parametrize(
     ("target", "arguments", "expected"),
     [
@@ -377,7 +333,7 @@ def test_each_retry_of_urllib3_takes_a_lease(setup: NewSetup, how: str) -> None:
     s = setup()
     with retrying_session(s, how) as session, pytest.raises(requests.ConnectionError):
         session.post(nowhere(0) + PATH, json=CHAT)
-    assert s.charged()["requests"] == 6
+    assert s.charged() == {"requests": 6, "input": 0, "output": 0}
 
 
 @pytest.mark.simulated
@@ -412,47 +368,8 @@ def test_the_transport_honors_the_proxy_variables(mock: str, setup: NewSetup, mo
     assert (s.account.counts()["proxied"], s.charged()) == (1, {"calls": 1})
 
 
-@pytest.mark.simulated
-def test_a_cancelled_request_releases_its_lease(setup: NewSetup) -> None:
-    s = setup(latency_s=20)
-
-    async def test(wrapped: Any, _: Any) -> None:
-        call = asyncio.ensure_future(chat(wrapped, False))
-        await asyncio.to_thread(eventually, "the request arrives", lambda: s.account.counts()["active"] == 1)
-        call.cancel()
-        await asyncio.wait([call])
-        assert s.charged() == {**ONE_CALL, "output": 100}
-
-    SDKS["openai-async"].run(s, test)
-
-
 def rejection(code: str, message: str = "Rate limit reached") -> dict[str, Any]:
     return {"status": 429, "headers": {"retry-after": "30"}, "body": {"error": {"code": code, "message": message}}}
-
-
-@each_library
-@pytest.mark.parametrize(
-    ("reply", "pauses"),
-    [
-        (rejection("rate_limit_exceeded"), True),
-        (rejection("insufficient_quota"), False),
-        (rejection("rate_limit_exceeded", "Request too large for m"), False),
-    ],
-    ids=["rate limit", "out of credit", "oversized"],
-)
-def test_only_a_retryable_rejection_pauses(kind: Any, reply: Any, pauses: bool, setup: NewSetup) -> None:
-    s = setup(script=[reply], gzip=True)
-    with s.wrap(kind()) as http:
-        # The response is closed unread, as the SDKs do before they retry a stream.
-        if kind is requests.Session:
-            http.post(s.url + PATH, json=CHAT, stream=True).close()
-        else:
-            http.send(http.build_request("POST", s.url + PATH, json=CHAT), stream=True).close()
-    paused = s.stats().get("paused")
-    assert bool(paused) == pauses
-    if pauses:
-        assert paused["cause"] == "throttled"
-        assert 1000 < paused["remaining_ms"] <= 30_000
 
 
 @each_sdk
@@ -481,29 +398,32 @@ def test_a_429_that_urllib3_retries_pauses_the_resource(setup: NewSetup) -> None
 
 
 @pytest.mark.simulated
-def test_headers_are_reported_while_the_stream_is_open(setup: NewSetup) -> None:
-    s = setup(limits={"input": 5000, "output": 2100}, latency_s=20)
-    limits: Any = {
-        name: {"kind": "rate", "quota": 9000, "window_ms": 60_000, "cost": f"{name}_tokens"}
-        for name in ("input", "output")
-    }
-    s.client.resources.put(s.name, {"limits": limits})
-    with s.wrap(SDKS["anthropic"].make(s.url)) as client, message(client, True):
-        eventually(
-            "the limits follow the headers",
-            lambda: [s.stats()["limits"][name]["remaining"] for name in limits] == [5000, 2000],
-        )
-        assert s.stats()["held"] == 1
+def test_headers_do_not_make_a_fast_release_block(setup: NewSetup, ratequeue_node: Node, scripted: Scripted) -> None:
+    s = setup(limits={"tokens": 50_000})
+    tpm: Any = {"kind": "rate", "quota": 90_000, "window_ms": 60_000}
+    s.client.resources.put(s.name, {"limits": {"tpm": tpm}, "grants": "fast"})
+    fast: set[bool] = set()
+    returned = threading.Event()
+    blocked = []
 
+    def note_grant(body: Any) -> Any:
+        fast.add(body.get("fast", False))
+        return body
 
-def test_geminis_daily_quota_empties_the_daily_limit(setup: NewSetup) -> None:
-    details = [{"violations": [{"quotaId": "GenerateRequestsPerDayPerProjectPerModel"}]}, {"retryDelay": "51s"}]
-    s = setup(script=[{"status": 429, "body": {"error": {"code": 429, "details": details}}}])
-    s.client.resources.put(s.name, ratequeue.presets.gemini(rpm=600, rpd=100))
-    with gemini(s.url) as original, pytest.raises(ratequeue.Rejected) as raised:
-        generate(s.wrap(original, timeout=0), False)
-    assert raised.value.violated == ("rpd",)
-    assert not s.stats().get("paused")
+    def hold_fast_release(request: Request) -> None:
+        if True in fast and "release" in request.kind:
+            blocked.append(not returned.wait(3))
+
+    gateway = scripted.gateway(ratequeue_node.url)
+    gateway.rewrite, gateway.intercept = note_grant, hold_fast_release
+    with ratequeue.Client(gateway.url) as own:
+        with ratequeue.wrap(httpx.Client(), s.name, client=own) as http:
+            eventually("a grant is fast", lambda: http.post(s.url + PATH, json=CHAT) and True in fast)
+        returned.set()
+        eventually("the release is sent", lambda: blocked)
+        last = scripted.items("release")[-1].body
+    assert not any(blocked)
+    assert last["observed"]["tpm"]["remaining"] < 50_000
 
 
 @pytest.mark.parametrize("name", ratequeue.presets.__all__)

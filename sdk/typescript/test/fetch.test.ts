@@ -1,23 +1,15 @@
-/** `rq.fetch` with the real SDK packages, a real node and the mock provider. */
+/** `rq.fetch` with the real SDK packages, and with each kind of input. `sdk/conformance` has the shared cases. */
 
 import "./clock.js";
 import assert from "node:assert/strict";
-import type { ServerResponse } from "node:http";
+import { Readable } from "node:stream";
 import { describe, type TestContext, test } from "node:test";
-import OpenAI from "openai-current";
-import { presets, type Resource, Unavailable } from "../src/index.js";
-import {
-  connect,
-  NOWHERE,
-  ONE_SLOT,
-  serve,
-  startNode,
-  startProvider,
-  TOKENS,
-  until,
-  usedWhenIdle,
-} from "./harness.js";
+import { setTimeout as sleep } from "node:timers/promises";
+import OpenAI, { toStreamingFile } from "openai-current";
+import { type Fetch, presets, type Resource, Unavailable } from "../src/index.js";
+import { connect, NOWHERE, ONE_SLOT, startNode, startProvider, TOKENS, usedWhenIdle } from "./harness.js";
 import { apiKey, chat, SDKS, text } from "./sdks.js";
+import { CHAT, ONE_CALL, openShop, outcome, post } from "./shop.js";
 
 const [{ url }, account] = await Promise.all([startNode(), startProvider()]);
 
@@ -32,6 +24,8 @@ const COUNTED: Resource = {
   limits: { ...TOKENS.limits, rpm: { kind: "rate", quota: 400, window_ms: 3_600_000, cost: "one" } },
 };
 const retryNow = { "retry-after-ms": "1" };
+const openai = (fetch: Fetch, base: string) =>
+  new OpenAI({ apiKey, fetch, baseURL: `${base}/v1`, maxRetries: 0 });
 
 describe("fetch", { concurrency: 4 }, () => {
   for (const [sdk, generate] of Object.entries(SDKS)) {
@@ -44,6 +38,12 @@ describe("fetch", { concurrency: 4 }, () => {
       // The failed attempt keeps its input, but no output.
       assert.deepEqual(await usedWhenIdle(rq, `${sdk}/m`), { rpm: 3, input: 30, output: 40 });
       assert.equal((await provider.counts()).requests, 3);
+    });
+
+    test(`${sdk}: a stream with the SDK's defaults is measured`, async (t) => {
+      const { rq, name, invoice, warnings } = await openShop(t, url);
+      assert.equal(await generate(rq.fetch(name, { lane: "acme" }), (await account(name)).url, true), text);
+      assert.deepEqual([await invoice(), warnings], [{ measured: ONE_CALL, estimated: 0 }, []]);
     });
 
     test(`${sdk}: a queue timeout arrives once, with its cause`, async (t) => {
@@ -63,17 +63,7 @@ describe("fetch", { concurrency: 4 }, () => {
     });
   }
 
-  test("requests that generate nothing cost no tokens, and need no model", async (t) => {
-    const { rq, provider } = await setUp(t, "list", {}, COUNTED);
-    const client = (name: string) =>
-      new OpenAI({ apiKey, baseURL: `${provider.url}/v1`, fetch: rq.fetch(name) });
-    await client("list").models.list();
-    await client("list").files.create({ file: new File(["x"], "x.txt"), purpose: "batch" });
-    await client("missing/{model}").models.list();
-    assert.deepEqual(await usedWhenIdle(rq, "list"), { rpm: 2, input: 0, output: 0 });
-  });
-
-  test("the output average follows the responses", async (t) => {
+  test("a Request and a web stream are measured, and arrive unchanged", async (t) => {
     const { rq, provider } = await setUp(t, "average", {}, COUNTED);
     const reserved: unknown[] = [];
     const fetch = rq.fetch("average", {
@@ -108,105 +98,103 @@ describe("fetch", { concurrency: 4 }, () => {
     const invalid = await fetch(provider.url, { headers: { "RateQueue-Priority": "high" } });
     assert.deepEqual([invalid.status, invalid.headers.get("x-should-retry")], [400, "false"]);
   });
-
-  test("a stream is unbuffered, and its lease ends on cancel, abort or failure", async (t) => {
-    const { rq } = await setUp(t, "stream", {}, ONE_SLOT);
-    let upstream: ServerResponse | undefined;
-    const target = await serve(t, (_, response) => {
-      upstream = response;
-      response.write("first");
-    });
-
-    for (const end of ["cancel", "abort", "failure"]) {
-      const cancel = new AbortController();
-      const reader = (await rq.fetch("stream")(target, { signal: cancel.signal })).body?.getReader();
-      assert.equal(new TextDecoder().decode((await reader?.read())?.value), "first");
-      assert.equal((await rq.resources.stats("stream")).held, 1);
-      if (end === "cancel") await reader?.cancel();
-      else if (end === "abort") cancel.abort();
-      else upstream?.destroy();
-      if (end !== "cancel") await assert.rejects(async () => reader?.read());
-      await usedWhenIdle(rq, "stream");
-    }
-    await assert.rejects(rq.fetch("stream")(NOWHERE), TypeError);
-    await usedWhenIdle(rq, "stream");
-  });
-
-  test("an unknown response shape keeps the charge and warns once", async (t) => {
-    const script = [1, 2].map(() => ({ status: 200, body: "<html>" }));
-    const { rq, provider, warnings } = await setUp(t, "shape", { script }, COUNTED);
-    for (const _ of script) {
-      const init = { method: "POST", body: JSON.stringify(chat) };
-      assert.equal(
-        await (await rq.fetch("shape")(`${provider.url}/v1/chat/completions`, init)).text(),
-        "<html>",
-      );
-    }
-    assert.deepEqual(await usedWhenIdle(rq, "shape"), { rpm: 2, input: 20, output: 400 });
-    assert.equal(warnings.length, 1);
-  });
 });
 
-describe("feedback", { concurrency: 4 }, () => {
-  const post = { method: "POST", body: JSON.stringify(chat) };
+test("a Request asks for its usage too, and keeps its headers", async (t) => {
+  const { rq, name, invoice } = await openShop(t, url);
+  const provider = await account(name);
+  const request = new Request(provider.url + CHAT, post({ stream: true }, { authorization: "Bearer test" }));
+  assert.doesNotMatch(await (await rq.fetch(name, { lane: "acme" })(request)).text(), /usage/);
+  const { headers, body } = (await provider.counts()).last;
+  assert.deepEqual(
+    [headers.authorization, JSON.parse(body).stream_options],
+    ["Bearer test", { include_usage: true }],
+  );
+  assert.deepEqual(await invoice(), { measured: ONE_CALL, estimated: 0 });
+});
 
-  test("only a retryable 429 pauses the resource, before the SDK sees it", async (t) => {
-    const rejection = (code: string, message = "") => ({
-      status: 429,
-      headers: { "retry-after": "30" },
-      body: { error: { code, message } },
-    });
-    const script = [
-      rejection("insufficient_quota"),
-      rejection("rate_limit_exceeded", "Request too large"),
-      rejection("rate_limit_exceeded"),
-    ];
-    const { rq, provider } = await setUp(
-      t,
-      "throttled",
-      { script },
-      presets.openai({ rpm: 6000, tpm: 900_000 }),
+test("the model of a form is found in every kind of body, which arrives intact", async (t) => {
+  const { rq, provider } = await setUp(t, "form/whisper", {}, COUNTED);
+  const audio = "RIFF".repeat(100_000);
+  const fetch = rq.fetch("form/{model}", { provider: "openai" });
+  const { transcriptions } = openai(fetch, provider.url).audio;
+
+  const form = new FormData();
+  form.set("file", new File([audio], "a.wav"));
+  form.set("model", "whisper");
+  const encoded = new Response(form);
+  const bytes = Buffer.from(await encoded.arrayBuffer());
+  const split = bytes.lastIndexOf("whisper") + 3;
+  const target = `${provider.url}/v1/audio/transcriptions`;
+  const upload = (body: unknown) =>
+    fetch(target, { method: "POST", headers: encoded.headers, body, duplex: "half" } as RequestInit);
+  const streamed = toStreamingFile(new Blob([audio]).stream(), "a.wav");
+  const ways = [
+    () => transcriptions.create({ file: new File([audio], "a.wav"), model: "whisper" }),
+    () => transcriptions.create({ file: streamed, model: "whisper" }),
+    () => fetch(new Request(target, { method: "POST", body: form })),
+    () => upload(bytes),
+    () => upload(Readable.from([bytes.subarray(0, split), bytes.subarray(split)])),
+  ];
+  for (const [n, send] of ways.entries()) {
+    await send();
+    const { requests, last } = await provider.counts();
+    assert.deepEqual(
+      [requests, last.body.includes(audio), last.body.includes("whisper")],
+      [n + 1, true, true],
     );
-    const causes: unknown[] = [];
-    for (const _ of script) {
-      assert.equal((await rq.fetch("throttled")(`${provider.url}/v1/chat/completions`, post)).status, 429);
-      await usedWhenIdle(rq, "throttled");
-      causes.push((await rq.resources.get("throttled")).paused?.cause);
-    }
-    assert.deepEqual(causes, [undefined, undefined, "throttled"]);
-  });
+  }
+  assert.equal((await usedWhenIdle(rq, "form/whisper")).rpm, ways.length);
+});
 
-  test("rate-limit headers are reported while the stream is open", async (t) => {
-    const { rq, provider } = await setUp(t, "observed", { limits: { requests: 8 }, latency_s: 60 });
-    const init = { method: "POST", body: JSON.stringify({ ...chat, stream: true }) };
-    const response = await rq.fetch("observed")(`${provider.url}/v1/chat/completions`, init);
-    await until(async () => (await rq.resources.stats("observed")).limits.rpm?.remaining === 7);
-    await response.body?.cancel();
-  });
+test("a port that fetch does not allow and a failed TLS handshake use no tokens", async (t) => {
+  const { rq } = await setUp(t, "unsent", {}, COUNTED);
+  for (const base of [NOWHERE, url.replace("http", "https")]) {
+    const { completions } = openai(rq.fetch("unsent"), base).chat;
+    await assert.rejects(completions.create(chat), OpenAI.APIConnectionError);
+  }
+  assert.deepEqual(await usedWhenIdle(rq, "unsent"), { rpm: 2, input: 0, output: 0 });
+});
 
-  test("pause, resume and explicit feedback", async (t) => {
-    const { rq } = await setUp(t, "paused");
-    const load = { input: 1 };
-    assert.equal((await rq.resources.pause("paused", { reason: "upgrade" })).paused?.reason, "upgrade");
-    assert.equal(await rq.tryAcquire("paused", { load }), null);
-    assert.equal((await rq.resources.resume("paused")).paused, undefined);
+test("a token that is rejected after a wait is fetched again", async (t) => {
+  const { rq, provider } = await setUp(t, "token", { script: [{ status: 401 }, { status: 401 }] });
+  let tokens = 0;
+  const options = {
+    apiKey: async () => `token-${++tokens}`,
+    baseURL: `${provider.url}/v1`,
+    fetch: rq.fetch("token"),
+  };
+  const { completions } = new OpenAI(options).chat;
+  await rq.resources.pause("token", { forMs: 2000 });
+  // The second 401 follows no wait, and is final.
+  await assert.rejects(completions.create(chat), { status: 401 });
+  const { requests, last } = await provider.counts();
+  assert.deepEqual([requests, last.headers.authorization], [2, "Bearer token-2"]);
+});
 
-    const lease = await rq.acquire("paused", { load });
-    await lease.feedback({ observed: { rpm: { remaining: 3 } } });
-    await lease.release({ outcome: "throttled", retryAfterMs: 30_000 });
-    const { limits, paused } = await rq.resources.stats("paused");
-    assert.deepEqual([limits.rpm?.remaining, paused?.cause], [3, "throttled"]);
-  });
+test("Bedrock is detected only where no request has had a load of 1", async (t) => {
+  const reply = { status: 200, body: { usage: { inputTokens: 10, outputTokens: 20 } } };
+  const limits = { units: { kind: "rate", quota: 1_000_000, window_ms: 86_400_000 } };
+  const { rq, provider } = await setUp(t, "bedrock", { script: [reply, reply] }, { limits });
+  const target = `${provider.url}/model/m/converse`;
+  await outcome(rq.fetch("bedrock")(target, post()));
+  assert.deepEqual(await usedWhenIdle(rq, "bedrock"), { units: 1 });
+  using _ = rq.install({ [`${provider.url}/model`]: "bedrock" });
+  await outcome(fetch(target, post()));
+  assert.deepEqual(await usedWhenIdle(rq, "bedrock"), { units: 31 });
+});
 
-  test("rejected feedback still releases with the usage, and server warnings appear once", async (t) => {
-    const { rq, warnings } = await setUp(t, "rejected");
-    const lease = await rq.acquire("rejected", { load: { input: 100 } });
-    lease.report({ input: 40 });
-    await lease.release({ observed: { missing: { remaining: 1 } } });
-    assert.equal((await usedWhenIdle(rq, "rejected")).input, 40);
-    for (const _ of [1, 2]) {
-      await rq.acquire("rejected", { load: { input: 1 } }, (held) => held.report({ typo: 1 }));
-    }
-    assert.equal(warnings.length, 2, warnings.join("\n"));
-  });
+test("Infinity is a timeout too, so its request waits during a provider's outage", async (t) => {
+  const script = [{ status: 529, headers: { "retry-after": "50" } }];
+  const { rq, provider } = await setUp(t, "down", { script }, presets.anthropic());
+  const send = (options = {}) => outcome(rq.fetch("down", options)(`${provider.url}/v1/messages`, post()));
+  assert.equal(await send(), "529");
+  const waiter = send({ timeoutMs: Infinity });
+  await sleep(3000);
+  assert.deepEqual(
+    [(await rq.resources.stats("down")).queue_depth, (await provider.counts()).requests],
+    [1, 1],
+  );
+  await rq.resources.resume("down");
+  assert.equal(await waiter, "200");
 });
