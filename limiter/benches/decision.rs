@@ -18,10 +18,10 @@ use std::time::{Duration, Instant};
 
 use ratequeue_limiter::{
     Acquire, Algorithm, BeginPeriod, BudgetEntry, Calendar, CalendarPeriod, CheckpointGeneration,
-    Command, Condition, Cost, DeleteResource, EventKind, Extent, Kind, LEVEL_MAX, LaneName,
-    LeaseId, LeaseSpec, LeaseState, LimitDraft, LimitName, Load, LogTime, Metadata, NamePattern,
-    PriceKey, Priority, PutResource, QueueSpec, Release, Reply, RequestId, ResourceName,
-    ResourceSpec, State, TtlMs, WaitMs, ZoneName,
+    Command, Cost, DeleteResource, EventKind, Extent, Kind, LEVEL_MAX, LaneName, LeaseId,
+    LeaseSpec, LeaseState, LimitDraft, LimitName, Load, LogTime, Metadata, NamePattern, PriceKey,
+    PutResource, QueueSpec, Release, Reply, RequestId, ResourceName, ResourceSpec, State, TtlMs,
+    WaitMs, ZoneName,
 };
 
 /// That of the program.
@@ -121,13 +121,9 @@ impl Group {
 
     fn put(&mut self, resource: ResourceName, spec: ResourceSpec, pattern: Option<NamePattern>) {
         let request = RequestId::new(&format!("put-{}", self.index)).expect("an id");
-        let condition = Condition::Any;
         self.apply(Command::PutResource(PutResource {
-            request,
-            resource,
-            spec,
-            condition,
             pattern,
+            ..PutResource::new(request, resource, spec)
         }));
     }
 
@@ -163,17 +159,14 @@ impl Group {
             group.requests += 1;
             let at = usize::try_from(group.random() % group.names.len() as u64).unwrap_or(0);
             Acquire {
-                request: RequestId::new(&format!("request-{:012}", group.requests)).expect("an id"),
-                resource: group.names[at].clone(),
                 load: group.load.clone(),
-                priority: Priority::DEFAULT,
                 wait_ms: WaitMs::new(86_400_000).expect("a wait"),
-                ttl_ms: None,
                 metadata: group.next_of(&group.metadata).unwrap_or_default(),
                 lane: group.next_of(&group.lanes),
-                alternatives: Vec::new(),
-                terms: None,
-                try_in_outage: false,
+                ..Acquire::new(
+                    RequestId::new(&format!("request-{:012}", group.requests)).expect("an id"),
+                    group.names[at].clone(),
+                )
             }
         };
         (0..count).map(|_| some(self)).collect()
@@ -408,13 +401,7 @@ fn longest_apply() {
 
         group.now = first;
         let request = RequestId::new("delete").expect("an id");
-        let delete = DeleteResource {
-            request,
-            resource: names[0].clone(),
-            condition: Condition::Any,
-            force: false,
-            scope: None,
-        };
+        let delete = DeleteResource::new(request, names[0].clone());
         let (mut times, mut ended, mut late_us) = (Vec::new(), 0, 0);
         let mut command = Command::DeleteResource(delete);
         while ended < HELD || group.state.next_due() == Some(LogTime(0)) {

@@ -11,10 +11,10 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use ratequeue_limiter::{
-    Acquire, Algorithm, BeginPeriod, CalendarPeriod, Command, Condition, EventKind, FeedbackSpec,
-    Keepalive, Kind, LEVEL_MAX, LaneKey, LaneName, LaneSpec, LeaseId, LeaseSpec, LimitDraft,
-    LimitName, Load, LogTime, Metadata, Priority, PutResource, QueueSpec, Release, Reply,
-    RequestId, ResourceName, ResourceSpec, State, WaitMs, caps,
+    Acquire, Algorithm, BeginPeriod, CalendarPeriod, Command, EventKind, FeedbackSpec, Keepalive,
+    Kind, LEVEL_MAX, LaneKey, LaneName, LaneSpec, LeaseId, LeaseSpec, LimitDraft, LimitName,
+    LogTime, PutResource, QueueSpec, Release, Reply, RequestId, ResourceName, ResourceSpec, State,
+    WaitMs, caps,
 };
 
 #[global_allocator]
@@ -66,29 +66,16 @@ impl Group {
     }
 
     fn put(&mut self, spec: ResourceSpec) -> Duration {
-        let (request, condition) = (self.request(), Condition::Any);
-        self.apply(Command::PutResource(PutResource {
-            request,
-            resource: api(),
-            spec,
-            condition,
-            pattern: None,
-        }))
+        let request = self.request();
+        self.apply(Command::PutResource(PutResource::new(request, api(), spec)))
     }
 
     fn acquire(&mut self, lane: LaneName) -> Duration {
+        let request = self.request();
         self.apply(Command::Acquire(Acquire {
-            request: self.request(),
-            resource: api(),
-            load: Load::Scalar(1),
-            priority: Priority::DEFAULT,
             wait_ms: WaitMs::new(caps::DURATION_MS_MAX).unwrap(),
-            ttl_ms: None,
-            metadata: Metadata::default(),
             lane: Some(lane),
-            alternatives: Vec::new(),
-            terms: None,
-            try_in_outage: false,
+            ..Acquire::new(request, api())
         }))
     }
 

@@ -10,9 +10,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use ratequeue_limiter::{
-    Acquire, BeginPeriod, Calendar, Command, Condition, Kind, LEVEL_MAX, LaneName, LimitDraft,
-    LimitName, Load, LogTime, Priority, PutResource, Release, Reply, RequestId, ResourceName,
-    ResourceSpec, State, UsageFilter, WaitMs,
+    Acquire, BeginPeriod, Calendar, Command, Kind, LEVEL_MAX, LaneName, LimitDraft, LimitName,
+    LogTime, PutResource, Release, Reply, RequestId, ResourceName, ResourceSpec, State,
+    UsageFilter,
 };
 
 #[global_allocator]
@@ -35,28 +35,20 @@ fn put(model: &str) -> Command {
         LimitDraft { kind: Some(Kind::Concurrency), quota: Some(1), ..LimitDraft::default() };
     let limits = [(LimitName::new("slots").unwrap(), slot)].into();
     let spec = ResourceSpec::new(limits, Default::default(), Default::default()).unwrap();
-    Command::PutResource(PutResource {
-        request: RequestId::new(model).unwrap(),
-        resource: ResourceName::new(model).unwrap(),
-        spec: ResourceSpec { usage_days: 35, ..spec },
-        condition: Condition::Any,
-        pattern: None,
-    })
+    Command::PutResource(PutResource::new(
+        RequestId::new(model).unwrap(),
+        ResourceName::new(model).unwrap(),
+        ResourceSpec { usage_days: 35, ..spec },
+    ))
 }
 
 fn acquire(day: i64, model: &str, tenant: usize) -> Command {
     Command::Acquire(Acquire {
-        request: RequestId::new(&format!("{day}-{model}-{tenant}")).unwrap(),
-        resource: ResourceName::new(model).unwrap(),
-        load: Load::Scalar(1),
-        priority: Priority::DEFAULT,
-        wait_ms: WaitMs::NONE,
-        ttl_ms: None,
-        metadata: Default::default(),
         lane: lane(tenant),
-        alternatives: Vec::new(),
-        terms: None,
-        try_in_outage: false,
+        ..Acquire::new(
+            RequestId::new(&format!("{day}-{model}-{tenant}")).unwrap(),
+            ResourceName::new(model).unwrap(),
+        )
     })
 }
 

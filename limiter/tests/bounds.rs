@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Acquire, Applied, Command, Condition, Cost, Extent, Kind, LEVEL_MAX, LeaseId, LeaseSpec,
-    LimitDraft, LimitName, Load, LogTime, Metadata, Priority, PutResource, QueueSpec, RecordKey,
-    Release, Reply, RequestId, ResourceName, ResourceSpec, State, TtlMs, WaitMs, Withdraw, caps,
+    Acquire, Applied, Command, Cost, Extent, Kind, LEVEL_MAX, LeaseId, LeaseSpec, LimitDraft,
+    LimitName, Load, LogTime, Metadata, PutResource, QueueSpec, RecordKey, Release, Reply,
+    RequestId, ResourceName, ResourceSpec, State, TtlMs, Withdraw, caps,
 };
 
 /// The number of acquires in one log entry.
@@ -40,13 +40,11 @@ impl Group {
             ..LimitDraft::default()
         };
         let limits = BTreeMap::from([(LimitName::new("slots").unwrap(), slots)]);
-        Command::PutResource(PutResource {
-            request: RequestId::new(request).unwrap(),
-            resource: ResourceName::new("api").unwrap(),
-            spec: ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap(),
-            condition: Condition::Any,
-            pattern: None,
-        })
+        Command::PutResource(PutResource::new(
+            RequestId::new(request).unwrap(),
+            ResourceName::new("api").unwrap(),
+            ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap(),
+        ))
     }
 
     fn apply(&mut self, commands: Vec<Command>) -> Applied {
@@ -57,17 +55,11 @@ impl Group {
     /// Builds an acquire with the request id `r<n>`. It does not wait, and has a TTL of one second.
     fn acquire(n: u64) -> Command {
         Command::Acquire(Acquire {
-            request: RequestId::new(&format!("r{n}")).unwrap(),
-            resource: ResourceName::new("api").unwrap(),
-            load: Load::Scalar(1),
-            priority: Priority::DEFAULT,
-            wait_ms: WaitMs::NONE,
             ttl_ms: Some(TtlMs::new(1_000).unwrap()),
-            metadata: Metadata::default(),
-            lane: None,
-            alternatives: Vec::new(),
-            terms: None,
-            try_in_outage: false,
+            ..Acquire::new(
+                RequestId::new(&format!("r{n}")).unwrap(),
+                ResourceName::new("api").unwrap(),
+            )
         })
     }
 

@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{
-    ClaimName, Command, Condition, DeleteResource, FenceClaims, Kind, LEVEL_FIRST, LEVEL_MAX,
-    LeaseSpec, LimitDraft, LimitName, LogTime, Outcome, Placement, PutClaimed, PutResource,
-    QueueSpec, Refusal, Reply, RequestId, ResourceName, ResourceSpec, State, UnclaimName,
+    ClaimName, Command, DeleteResource, FenceClaims, Kind, LEVEL_FIRST, LEVEL_MAX, LeaseSpec,
+    LimitDraft, LimitName, LogTime, Outcome, Placement, PutClaimed, PutResource, QueueSpec,
+    Refusal, Reply, RequestId, ResourceName, ResourceSpec, State, UnclaimName,
 };
 
 const SEEDS: u64 = 300;
@@ -137,10 +137,8 @@ impl World {
         match agent.step.clone() {
             Step::Claim { after } => {
                 let claim = ClaimName {
-                    resource,
-                    placement: Placement::new(agent.target_placement).unwrap(),
                     after,
-                    pattern: None,
+                    ..ClaimName::new(resource, Placement::new(agent.target_placement).unwrap())
                 };
                 let claim = match self.group_mut("global").apply(Command::Claim(claim)) {
                     Ok(Reply::Claimed { claim, .. }) => claim,
@@ -156,7 +154,7 @@ impl World {
             }
             Step::Create { placement, claim, token } => {
                 let put = put(resource, self.next_request_id());
-                let put = PutClaimed { put, claim, fencing_token: token, scope: None };
+                let put = PutClaimed::new(put, claim, token);
                 match self.group_mut(placement).apply(Command::PutClaimed(put)) {
                     Err(Refusal::ClaimOutdated { fence }) => Some(Step::Claim { after: fence }),
                     Ok(Reply::Put { created, .. }) => {
@@ -168,13 +166,7 @@ impl World {
                 }
             }
             Step::Delete { placement } => {
-                let delete = DeleteResource {
-                    request: self.next_request_id(),
-                    resource,
-                    condition: Condition::Any,
-                    force: false,
-                    scope: None,
-                };
+                let delete = DeleteResource::new(self.next_request_id(), resource);
                 let deleted = self.group_mut(placement).apply(Command::DeleteResource(delete));
                 assert!(
                     matches!(deleted, Ok(Reply::Deleted) | Err(Refusal::ResourceNotFound)),
@@ -207,19 +199,10 @@ impl World {
     /// Acquires a lease. If it is granted, asserts that its fencing token is higher than those of
     /// all earlier grants under this name, in any group.
     fn check_fencing_token(&mut self, name: &'static str, placement: &str) {
-        let acquire = ratequeue_limiter::Acquire {
-            request: self.next_request_id(),
-            resource: ResourceName::new(name).unwrap(),
-            load: ratequeue_limiter::Load::Scalar(1),
-            priority: ratequeue_limiter::Priority::DEFAULT,
-            wait_ms: ratequeue_limiter::WaitMs::NONE,
-            ttl_ms: None,
-            metadata: ratequeue_limiter::Metadata::default(),
-            lane: None,
-            alternatives: Vec::new(),
-            terms: None,
-            try_in_outage: false,
-        };
+        let acquire = ratequeue_limiter::Acquire::new(
+            self.next_request_id(),
+            ResourceName::new(name).unwrap(),
+        );
 
         let Ok(Reply::Acquired(view)) = self.group_mut(placement).apply(Command::Acquire(acquire))
         else {
@@ -275,7 +258,7 @@ fn put(resource: ResourceName, request: RequestId) -> PutResource {
     };
     let limits = BTreeMap::from([(LimitName::new("slots").unwrap(), draft)]);
     let spec = ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap();
-    PutResource { request, resource, spec, condition: Condition::Any, pattern: None }
+    PutResource::new(request, resource, spec)
 }
 
 #[test]

@@ -194,8 +194,6 @@ impl Script {
                 (
                     format!("release {key}"),
                     Command::Release(Release {
-                        lease,
-                        used: language::used(args)?,
                         feedback: language::feedback(args)?,
                         billed: language::billing::billed(args)?,
                         counted: language::billing::counted(args)?,
@@ -203,6 +201,7 @@ impl Script {
                         details: language::billing::details(args)?,
                         basis: language::billing::basis(args)?,
                         if_waiting: args.lookup_parse("if_waiting")?.unwrap_or_default(),
+                        ..Release::new(lease, language::used(args)?)
                     }),
                 )
             }
@@ -211,10 +210,9 @@ impl Script {
                 (
                     format!("extend {key}"),
                     Command::Extend(Extend {
-                        lease,
-                        ttl_ms: language::ttl(args)?,
                         used: language::used(args)?,
                         feedback: language::feedback(args)?,
+                        ..Extend::new(lease, language::ttl(args)?)
                     }),
                 )
             }

@@ -16,10 +16,10 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Acquire, Algorithm, BeginPeriod, Calendar, ClaimName, CloseBlock, Command, Condition, Cost,
-    Extent, Grants, HolderId, Kind, LEVEL_MAX, LaneName, LeaseId, LeaseSpec, LimitDraft, LimitName,
-    Load, LogTime, Metadata, NamePattern, OpenBlock, Placement, Priority, PutResource, QueueSpec,
-    RequestId, ResourceName, ResourceSpec, Settle, State, SyncBlocks, WaitMs, caps,
+    Acquire, Algorithm, BeginPeriod, Calendar, ClaimName, CloseBlock, Command, Cost, Extent,
+    Grants, HolderId, Kind, LEVEL_MAX, LaneName, LeaseId, LeaseSpec, LimitDraft, LimitName, Load,
+    LogTime, NamePattern, OpenBlock, Placement, PutResource, QueueSpec, RequestId, ResourceName,
+    ResourceSpec, Settle, State, SyncBlocks, WaitMs, caps,
 };
 
 /// The number of objects of each kind that a test creates.
@@ -45,13 +45,11 @@ fn limits() -> BTreeMap<LimitName, LimitDraft> {
 
 fn put(name: &str, limits: BTreeMap<LimitName, LimitDraft>) -> Command {
     let queue = QueueSpec { max_waiting: 1_000_000, ..QueueSpec::default() };
-    Command::PutResource(PutResource {
-        request: RequestId::new(&format!("0123456789abcdef-{name}")).unwrap(),
-        resource: ResourceName::new(name).unwrap(),
-        spec: ResourceSpec::new(limits, queue, LeaseSpec::default()).unwrap(),
-        condition: Condition::Any,
-        pattern: None,
-    })
+    Command::PutResource(PutResource::new(
+        RequestId::new(&format!("0123456789abcdef-{name}")).unwrap(),
+        ResourceName::new(name).unwrap(),
+        ResourceSpec::new(limits, queue, LeaseSpec::default()).unwrap(),
+    ))
 }
 
 /// A single concurrency limit.
@@ -63,17 +61,11 @@ fn slots(quota: u64) -> BTreeMap<LimitName, LimitDraft> {
 
 fn acquire(resource: &str, nth: u64) -> Command {
     Command::Acquire(Acquire {
-        request: RequestId::new(&format!("0123456789abcdef0123-{nth:08}")).unwrap(),
-        resource: ResourceName::new(resource).unwrap(),
-        load: Load::Scalar(1),
-        priority: Priority::DEFAULT,
         wait_ms: WaitMs::new(60_000).unwrap(),
-        ttl_ms: None,
-        metadata: Metadata::default(),
-        lane: None,
-        alternatives: Vec::new(),
-        terms: None,
-        try_in_outage: false,
+        ..Acquire::new(
+            RequestId::new(&format!("0123456789abcdef0123-{nth:08}")).unwrap(),
+            ResourceName::new(resource).unwrap(),
+        )
     })
 }
 
@@ -174,12 +166,7 @@ fn an_idle_instance_takes_at_most_200_bytes_plus_its_name() {
 fn a_name_reservation_stays_within_its_memory_bound() {
     let claim = |nth| {
         let resource = ResourceName::new(&format!("r-{nth:08}")).unwrap();
-        Command::Claim(ClaimName {
-            resource,
-            placement: Placement::new("eu").unwrap(),
-            after: 0,
-            pattern: None,
-        })
+        Command::Claim(ClaimName::new(resource, Placement::new("eu").unwrap()))
     };
     assert_size("a reserved name", bytes_per_object(&mut State::new(), LogTime(0), claim), 210);
 }

@@ -3,10 +3,9 @@
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{
-    Acquire, Call, Command, Condition, Cost, Detach, EventKind, Extend, Feedback, FeedbackSpec,
-    LEVEL_MAX, LaneKey, LaneName, LaneSpec, LimitName, LimitSpec, Load, LogTime, Metadata, Pause,
-    Priority, PutResource, QueueSpec, Recharge, Release, RequestId, ResourceName, ResourceSpec,
-    Rule, TrueUp, WaitMs, WorkOutcome,
+    Acquire, Call, Command, Cost, Detach, EventKind, Extend, Feedback, FeedbackSpec, LEVEL_MAX,
+    LaneKey, LaneName, LaneSpec, LimitName, LimitSpec, Load, LogTime, Pause, Priority, PutResource,
+    QueueSpec, Recharge, Release, RequestId, ResourceName, ResourceSpec, Rule, WaitMs, WorkOutcome,
 };
 
 use crate::twins::Twins;
@@ -27,13 +26,7 @@ fn put(random: &mut SmallRng, resource: ResourceName, request: RequestId) -> Com
         true => Rule::TokenBucket { quota, window_ms: 5_000, burst: Some(quota) },
         false => Rule::SlidingWindow { quota, window_ms: 5_000 },
     };
-    let limit = LimitSpec {
-        rule,
-        cost: Cost::Load,
-        true_up: TrueUp::Both,
-        overdraft: false,
-        time_zone: None,
-    };
+    let limit = LimitSpec::new(rule, Cost::Load);
     let lanes = [
         ("capped", LaneSpec { max: [(rate.clone(), 5)].into(), ..LaneSpec::default() }),
         ("sure", LaneSpec { reserve: [(rate.clone(), 5)].into(), ..LaneSpec::default() }),
@@ -46,13 +39,7 @@ fn put(random: &mut SmallRng, resource: ResourceName, request: RequestId) -> Com
         queue: QueueSpec { claim_ms: pick(random, &[0, 1_000]), ..QueueSpec::default() },
         ..ResourceSpec::default()
     };
-    Command::PutResource(PutResource {
-        request,
-        resource,
-        spec,
-        condition: Condition::Any,
-        pattern: None,
-    })
+    Command::PutResource(PutResource::new(request, resource, spec))
 }
 
 fn acquire(random: &mut SmallRng, request: RequestId) -> Command {
@@ -60,16 +47,12 @@ fn acquire(random: &mut SmallRng, request: RequestId) -> Command {
     let others = NAMES.map(|name| ResourceName::new(name).unwrap()).into_iter();
     let acquire = Acquire {
         alternatives: others.filter(|it| *it != resource && random.random_bool(0.3)).collect(),
-        request,
-        resource,
         load: Load::Scalar(random.random_range(1..4)),
         priority: Priority::new(pick(random, &[1, 5, 5])).unwrap(),
         wait_ms: WaitMs::new(pick(random, &[0, 4_000, 4_000])).unwrap(),
-        ttl_ms: None,
-        metadata: Metadata::default(),
         lane: LaneName::new(pick(random, &["", "", "capped", "sure"])).ok(),
-        terms: None,
         try_in_outage: random.random_bool(0.7),
+        ..Acquire::new(request, resource)
     };
     Command::Call(Call::new(acquire, 1))
 }
@@ -99,7 +82,7 @@ fn history(seed: u64) -> usize {
             }
             (_, 1) => {
                 let (resource, for_ms) = (name(random), Some(500));
-                Command::Pause(Pause { request, resource, for_ms, reason: None })
+                Command::Pause(Pause { for_ms, ..Pause::new(request, resource) })
             }
             (_, 2..5) if !waiters.is_empty() => {
                 let calls = vec![(waiters.pop().unwrap(), 1)];

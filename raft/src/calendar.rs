@@ -102,8 +102,8 @@ pub(crate) fn period_ahead(state: &State, wall: Timestamp) -> Option<Timestamp> 
 mod tests {
     #![allow(clippy::unwrap_used)]
     use ratequeue_limiter::{
-        Acquire, Command, Condition, Kind, LEVEL_MAX, LimitDraft, LimitName, Load, Priority,
-        PutResource, RequestId, ResourceName, ResourceSpec, WaitMs,
+        Acquire, Command, Kind, LEVEL_MAX, LimitDraft, LimitName, PutResource, RequestId,
+        ResourceName, ResourceSpec,
     };
 
     use super::*;
@@ -128,13 +128,11 @@ mod tests {
                 ..LimitDraft::default()
             };
             let limits = [(LimitName::new("rpd").unwrap(), limit)].into();
-            assert!(daily.apply(Command::PutResource(PutResource {
-                request: RequestId::new("put").unwrap(),
-                resource: ResourceName::new("api").unwrap(),
-                spec: ResourceSpec::new(limits, Default::default(), Default::default()).unwrap(),
-                condition: Condition::Any,
-                pattern: None,
-            })));
+            assert!(daily.apply(Command::PutResource(PutResource::new(
+                RequestId::new("put").unwrap(),
+                ResourceName::new("api").unwrap(),
+                ResourceSpec::new(limits, Default::default(), Default::default()).unwrap()
+            ))));
             daily
         }
 
@@ -164,19 +162,10 @@ mod tests {
                 assert!(self.apply(Command::BeginPeriod(report)));
             }
             assert_eq!(reports(&self.state, self.now, self.wall).0, [], "a report is made once");
-            self.apply(Command::Acquire(Acquire {
-                request: RequestId::new(&format!("r{}", self.index)).unwrap(),
-                resource: ResourceName::new("api").unwrap(),
-                load: Load::Scalar(1),
-                priority: Priority::DEFAULT,
-                wait_ms: WaitMs::NONE,
-                ttl_ms: None,
-                metadata: Default::default(),
-                lane: None,
-                alternatives: Vec::new(),
-                terms: None,
-                try_in_outage: false,
-            }))
+            self.apply(Command::Acquire(Acquire::new(
+                RequestId::new(&format!("r{}", self.index)).unwrap(),
+                ResourceName::new("api").unwrap(),
+            )))
         }
     }
 

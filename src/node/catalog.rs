@@ -308,8 +308,8 @@ impl Member {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
     use ratequeue_limiter::{
-        Condition, Kind, LeaseSpec, LimitDraft, LimitName, PutClaimed, PutResource, QueueSpec,
-        RequestId, ResourceSpec,
+        Kind, LeaseSpec, LimitDraft, LimitName, PutClaimed, PutResource, QueueSpec, RequestId,
+        ResourceSpec,
     };
 
     use super::*;
@@ -328,19 +328,12 @@ mod tests {
         let slots =
             LimitDraft { kind: Some(Kind::Concurrency), quota: Some(1), ..LimitDraft::default() };
         let limits = [(LimitName::new("slots").unwrap(), slots)].into();
-        let put = PutResource {
-            request: RequestId::new(&format!("put-{}", claim.resource)).unwrap(),
-            resource: claim.resource.clone(),
-            spec: ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap(),
-            condition: Condition::Any,
-            pattern: None,
-        };
-        Command::PutClaimed(PutClaimed {
-            put,
-            claim: claim.number,
-            fencing_token: claim.fencing_token,
-            scope: None,
-        })
+        let put = PutResource::new(
+            RequestId::new(&format!("put-{}", claim.resource)).unwrap(),
+            claim.resource.clone(),
+            ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap(),
+        );
+        Command::PutClaimed(PutClaimed::new(put, claim.number, claim.fencing_token))
     }
 
     /// Simulates creations that were interrupted after the reservation.

@@ -7,10 +7,10 @@
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{
-    Acquire, Command, Condition, Cost, Event, EventKind, Extend, Feedback, FeedbackSpec, GrantPath,
-    Grants, LEVEL_KEYS, LEVEL_MAX, LeaseSpec, LimitName, LimitSpec, Metadata, Pause, Priority,
-    PutResource, QueueSpec, Recharge, Release, Reply, RequestId, Rule, TrueUp, TtlMs, WaitMs,
-    WorkOutcome, ZoneName,
+    Acquire, Command, Cost, Event, EventKind, Extend, Feedback, FeedbackSpec, GrantPath, Grants,
+    LEVEL_KEYS, LEVEL_MAX, LeaseSpec, LimitName, LimitSpec, Metadata, Pause, PutResource,
+    QueueSpec, Recharge, Release, Reply, RequestId, Rule, TrueUp, TtlMs, WaitMs, WorkOutcome,
+    ZoneName,
 };
 use ratequeue_storage::LogId;
 
@@ -90,29 +90,16 @@ impl Group {
         };
         let request = self.next_request_id();
         let resource = api();
-        Command::PutResource(PutResource {
-            request,
-            resource,
-            spec,
-            condition: Condition::Any,
-            pattern: None,
-        })
+        Command::PutResource(PutResource::new(request, resource, spec))
     }
 
     /// Returns an acquire on `api` that waits for up to 2 s.
     fn acquire(&mut self, load: u64) -> Command {
         Command::Acquire(Acquire {
-            request: self.next_request_id(),
-            resource: api(),
             load: Load::Scalar(load),
-            priority: Priority::DEFAULT,
             wait_ms: WaitMs::new(2_000).unwrap(),
             ttl_ms: Some(TtlMs::new(self.ttl_ms).unwrap()),
-            metadata: Metadata::default(),
-            lane: None,
-            alternatives: Vec::new(),
-            terms: None,
-            try_in_outage: false,
+            ..Acquire::new(self.next_request_id(), api())
         })
     }
 
@@ -171,7 +158,7 @@ fn api() -> ResourceName {
 fn limit(rule: Rule) -> LimitSpec {
     let overdraft = rule.capacity() < rule.quota();
     let time_zone = matches!(rule, Rule::FixedWindow { .. }).then_some(ZoneName::UTC);
-    LimitSpec { rule, cost: Cost::Load, true_up: TrueUp::Both, overdraft, time_zone }
+    LimitSpec { overdraft, time_zone, ..LimitSpec::new(rule, Cost::Load) }
 }
 
 /// Returns a random command for a held lease: either a recharge, as for a grant that was delivered
@@ -182,14 +169,12 @@ fn random_report(random: &mut StdRng, lease: LeaseId) -> Command {
     }
     let limit = LimitName::new(if random.random_bool(0.5) { "window" } else { "bucket" }).unwrap();
     let feedback = Feedback {
-        quotas: [].into(),
         outcome: random.random_bool(0.2).then_some(WorkOutcome::Throttled),
-        retry_after_ms: None,
-        overloaded: false,
         observed: [(limit, random.random_range(0..60))].into(),
+        ..Feedback::default()
     };
     let used = Some(Load::Scalar(random.random_range(0..12)));
-    Command::Extend(Extend { lease, ttl_ms: None, used, feedback })
+    Command::Extend(Extend { used, feedback, ..Extend::new(lease, None) })
 }
 
 /// Returns a concurrency limit, a sliding window and a token bucket, all with the same quota.
@@ -323,8 +308,7 @@ fn an_excess_grant_is_a_breach_of_every_limit_that_it_exceeds() {
 #[test]
 fn a_grant_during_a_pause_is_a_breach() {
     let mut group = Group::new();
-    let pause =
-        Pause { request: group.next_request_id(), resource: api(), for_ms: None, reason: None };
+    let pause = Pause::new(group.next_request_id(), api());
     let acquire = group.acquire(1);
     group.apply(0, vec![Command::Pause(pause), acquire]);
     let (lease, load, priority, path) = (group.leases[0], 1, 5, GrantPath::Committed);

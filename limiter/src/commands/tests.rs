@@ -4,12 +4,10 @@
 use std::collections::BTreeMap;
 
 use crate::model::command::{Acquire, Command, PutResource, Release};
-use crate::model::condition::Condition;
 use crate::model::lease_id::LeaseId;
 use crate::model::level::LEVEL_MAX;
-use crate::model::load::Load;
 use crate::model::name::{LimitName, RequestId, ResourceName};
-use crate::model::numbers::{Metadata, Priority, WaitMs};
+use crate::model::numbers::WaitMs;
 use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::spec::{Kind, LeaseSpec, LimitDraft, QueueSpec, ResourceSpec};
 use crate::model::time::LogTime;
@@ -25,30 +23,19 @@ fn apply(state: &mut State, second: u64, command: Command) -> Outcome {
 
 fn acquire(key: &str) -> Command {
     Command::Acquire(Acquire {
-        request: RequestId::new(key).unwrap(),
-        resource: ResourceName::new("api").unwrap(),
-        load: Load::Scalar(1),
-        priority: Priority::DEFAULT,
         wait_ms: WaitMs::new(60_000).unwrap(),
-        ttl_ms: None,
-        metadata: Metadata::default(),
-        lane: None,
-        alternatives: Vec::new(),
-        terms: None,
-        try_in_outage: false,
+        ..Acquire::new(RequestId::new(key).unwrap(), ResourceName::new("api").unwrap())
     })
 }
 
 /// Returns a put of the resource `api` with this single limit.
 fn put(limit: LimitDraft) -> Command {
     let limits = BTreeMap::from([(LimitName::new("limit").unwrap(), limit)]);
-    Command::PutResource(PutResource {
-        request: RequestId::new("put").unwrap(),
-        resource: ResourceName::new("api").unwrap(),
-        spec: ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap(),
-        condition: Condition::Any,
-        pattern: None,
-    })
+    Command::PutResource(PutResource::new(
+        RequestId::new("put").unwrap(),
+        ResourceName::new("api").unwrap(),
+        ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap(),
+    ))
 }
 
 /// Builds a corrupt state: the only slot is held, and a waiter is still indexed although its record

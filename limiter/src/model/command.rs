@@ -325,6 +325,14 @@ pub struct PutResource {
 }
 stored!(PutResource: [request, resource, spec] condition [] { 1: pattern since LEVEL_SHARING });
 
+impl PutResource {
+    /// A put of a resource without a precondition.
+    #[must_use]
+    pub fn new(request: RequestId, resource: ResourceName, spec: ResourceSpec) -> Self {
+        Self { request, resource, spec, condition: Condition::Any, pattern: None }
+    }
+}
+
 /// Changes a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PatchResource {
@@ -340,6 +348,14 @@ pub struct PatchResource {
     pub scope: BudgetScope,
 }
 stored!(PatchResource: [request, resource, patch] condition [] { 1: scope since LEVEL_BUDGETS });
+
+impl PatchResource {
+    /// A patch without a precondition, which may change any budget.
+    #[must_use]
+    pub fn new(request: RequestId, resource: ResourceName, patch: ResourcePatch) -> Self {
+        Self { request, resource, patch, condition: Condition::Any, scope: None }
+    }
+}
 
 /// Deletes a resource, rejecting its waiters and dropping its held leases.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -359,6 +375,14 @@ stored!(DeleteResource: [request, resource] condition [] {
     1: force since LEVEL_SHARING,
     2: scope since LEVEL_BUDGETS,
 });
+
+impl DeleteResource {
+    /// An unforced delete without a precondition, which may remove any budget.
+    #[must_use]
+    pub fn new(request: RequestId, resource: ResourceName) -> Self {
+        Self { request, resource, condition: Condition::Any, force: false, scope: None }
+    }
+}
 
 /// Requests a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -395,6 +419,24 @@ stored!(Acquire: [request, resource] load [priority, wait_ms, ttl_ms, metadata] 
 });
 
 impl Acquire {
+    /// A request for a load of 1 that does not wait. All other fields have their defaults.
+    #[must_use]
+    pub fn new(request: RequestId, resource: ResourceName) -> Self {
+        Self {
+            request,
+            resource,
+            load: Load::Scalar(1),
+            priority: Priority::DEFAULT,
+            wait_ms: WaitMs::NONE,
+            ttl_ms: None,
+            metadata: Metadata::default(),
+            lane: None,
+            alternatives: Vec::new(),
+            terms: None,
+            try_in_outage: false,
+        }
+    }
+
     /// Omits the default lane, so that naming it makes no other request, and returns the hash that
     /// identifies the request.
     pub(crate) fn normalize(&mut self, level: Level) -> u64 {
@@ -585,6 +627,12 @@ pub struct Pause {
 }
 
 impl Pause {
+    /// A pause without a reason, which lasts until a resume.
+    #[must_use]
+    pub fn new(request: RequestId, resource: ResourceName) -> Self {
+        Self { request, resource, for_ms: None, reason: None }
+    }
+
     fn validate(&self) -> Result<(), OutOfBounds> {
         validate_reason("reason", self.reason.as_deref())?;
         self.for_ms.map_or(Ok(()), |for_ms| Bounds::DURATION_MS.check("for_ms", for_ms))
@@ -751,6 +799,14 @@ pub struct ClaimName {
 }
 stored!(ClaimName: [resource, placement] after [] { 1: pattern since LEVEL_SHARING });
 
+impl ClaimName {
+    /// The first reservation of a name that is not a template.
+    #[must_use]
+    pub fn new(resource: ResourceName, placement: Placement) -> Self {
+        Self { resource, placement, after: 0, pattern: None }
+    }
+}
+
 /// Releases a name reservation if it still has this number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnclaimName {
@@ -784,6 +840,14 @@ pub struct PutClaimed {
     pub scope: BudgetScope,
 }
 stored!(PutClaimed: [put] claim [fencing_token] { 1: scope since LEVEL_BUDGETS });
+
+impl PutClaimed {
+    /// A put that may add or remove any budget.
+    #[must_use]
+    pub fn new(put: PutResource, claim: u64, fencing_token: u64) -> Self {
+        Self { put, claim, fencing_token, scope: None }
+    }
+}
 
 /// Changes an API key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -838,17 +902,8 @@ mod tests {
     fn reservations_and_reports_need_the_level_of_their_names() {
         let resource = |name| ResourceName::new(name).unwrap();
         let acquire = |lane| Acquire {
-            request: RequestId::new("k").unwrap(),
-            resource: resource("r"),
-            load: Load::Scalar(1),
-            priority: Priority::DEFAULT,
-            wait_ms: WaitMs::new(0).unwrap(),
-            ttl_ms: None,
-            metadata: Metadata::default(),
             lane: Some(LaneName::new(lane).unwrap()),
-            alternatives: Vec::new(),
-            terms: None,
-            try_in_outage: false,
+            ..Acquire::new(RequestId::new("k").unwrap(), resource("r"))
         };
         let report = || SyncBlocks::new(HolderId { node: 1, process: 1 });
 
@@ -862,10 +917,8 @@ mod tests {
                 Command::SyncBlocks(SyncBlocks { settles: vec![settle], ..report() }),
                 Command::SyncBlocks(SyncBlocks { opens: vec![open], ..report() }),
                 Command::Claim(ClaimName {
-                    resource: resource("t").of_template(),
-                    placement: Placement::new("eu").unwrap(),
-                    after: 0,
                     pattern: Some(NamePattern::new(&format!("{name}*")).unwrap()),
+                    ..ClaimName::new(resource("t").of_template(), Placement::new("eu").unwrap())
                 }),
             ] {
                 assert_eq!(command.level(), level, "{command:?}");

@@ -96,6 +96,12 @@ stored!(LimitSpec: [rule, cost] true_up [] {
 });
 
 impl LimitSpec {
+    /// A limit with full true-up, and without an overdraft or a time zone.
+    #[must_use]
+    pub fn new(rule: Rule, cost: Cost) -> Self {
+        Self { rule, cost, true_up: TrueUp::Both, overdraft: false, time_zone: None }
+    }
+
     /// The calendar of a fixed window.
     #[must_use]
     pub fn calendar(&self) -> Option<Calendar> {

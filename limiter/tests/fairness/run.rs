@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{
-    Acquire, Applied, Command, Condition, EventKind, Feedback, Keepalive, LaneName, LeaseId, Load,
-    LogTime, Metadata, NamePattern, Priority, ProviderQuota, PutResource, Recharge, Release,
-    RequestId, ResourceName, State, WaitMs, WorkOutcome, caps,
+    Acquire, Applied, Command, EventKind, Feedback, Keepalive, LaneName, LeaseId, Load, LogTime,
+    NamePattern, Priority, ProviderQuota, PutResource, Recharge, Release, RequestId, ResourceName,
+    State, WaitMs, WorkOutcome, caps,
 };
 
 use super::scenario::{LIMITS, Scenario, Shape, Tenant, WINDOW_S, name};
@@ -105,9 +105,8 @@ impl Run<'_> {
         let template = (resource("api").of_template(), NamePattern::new("api:*").ok());
         let puts: Vec<_> = if self.scenario.is_template { vec![template] } else { names.collect() };
         for (resource, pattern) in puts {
-            let (request, spec, condition) =
-                (self.next_request_id(), self.scenario.spec(), Condition::Any);
-            let put = PutResource { request, resource, spec, condition, pattern };
+            let (request, spec) = (self.next_request_id(), self.scenario.spec());
+            let put = PutResource { pattern, ..PutResource::new(request, resource, spec) };
             self.apply(vec![Command::PutResource(put)]);
         }
     }
@@ -200,18 +199,14 @@ impl Run<'_> {
     fn acquire(&mut self, tenant: usize) -> Command {
         let tenant = &self.scenario.tenants[tenant];
         let mut names = NAMES[..self.scenario.resources].iter().map(|name| resource(name));
+        let first = names.next().unwrap();
         Command::Acquire(Acquire {
-            request: self.next_request_id(),
-            resource: names.next().unwrap(),
             load: self.load(tenant.usage.map(|units| units * tenant.estimate)),
             priority: Priority::new(tenant.priority.into()).unwrap(),
             wait_ms: WaitMs::new(caps::DURATION_MS_MAX).unwrap(),
-            ttl_ms: None,
-            metadata: Metadata::default(),
             lane: LaneName::new(&tenant.name).ok(),
             alternatives: names.collect(),
-            terms: None,
-            try_in_outage: false,
+            ..Acquire::new(self.next_request_id(), first)
         })
     }
 
@@ -240,16 +235,6 @@ impl Run<'_> {
         if scenario.has_pauses && self.dice.random_bool(0.001) {
             (feedback.outcome, feedback.retry_after_ms) = (Some(WorkOutcome::Throttled), Some(500));
         }
-        Command::Release(Release {
-            billed: None,
-            counted: None,
-            counted_window_ms: None,
-            if_waiting: false,
-            details: None,
-            basis: ratequeue_limiter::Basis::Unstated,
-            lease,
-            used: Some(self.load(usage)),
-            feedback,
-        })
+        Command::Release(Release { feedback, ..Release::new(lease, Some(self.load(usage))) })
     }
 }

@@ -242,7 +242,7 @@ impl Scenario {
             ..QueueSpec::default()
         };
         let adaptive = self.is_adaptive();
-        let feedback = FeedbackSpec { max_pause_ms: 60_000, headroom_percent: 5, adaptive };
+        let feedback = FeedbackSpec { headroom_percent: 5, adaptive, ..FeedbackSpec::default() };
         let lane = |tenant: &Tenant| {
             let amounts = |part: Option<(usize, u64)>, times: u64| {
                 part.map(|(limit, amount)| (name(LIMITS[limit]), amount * times))
@@ -253,7 +253,7 @@ impl Scenario {
             // reserve is overstated along with the quota.
             let (max, reserve) =
                 (amounts(tenant.ceiling, 1), amounts(tenant.reserve, self.overstatement));
-            let lane = LaneSpec { weight: tenant.weight, max, reserve, max_waiting: None };
+            let lane = LaneSpec { weight: tenant.weight, max, reserve, ..LaneSpec::default() };
             (LaneKey::new(&tenant.name).unwrap(), lane)
         };
         let lanes: BTreeMap<_, _> = self.tenants.iter().map(lane).collect();

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Acquire, Adopt, Command, Condition, Cost, FastRequest, Grants, Holder, HolderId, KeyId, Kind,
-    LEVEL_MAX, LaneName, LeaseId, LeaseSpec, LimitDraft, LimitName, Load, LogTime, Metadata, Miss,
-    Priority, PutResource, QueueSpec, Report, RequestId, ResourceName, ResourceSpec, State,
-    SyncBlocks, WaitMs, caps, next_epoch,
+    Acquire, Adopt, Command, Cost, FastRequest, Grants, Holder, HolderId, KeyId, Kind, LEVEL_MAX,
+    LaneName, LeaseId, LeaseSpec, LimitDraft, LimitName, Load, LogTime, Metadata, Miss,
+    PutResource, QueueSpec, Report, RequestId, ResourceName, ResourceSpec, State, SyncBlocks, caps,
+    next_epoch,
 };
 
 const ID: HolderId = HolderId { node: 1, process: 1 };
@@ -28,19 +28,7 @@ fn resource_name() -> ResourceName {
 
 /// Builds an acquire whose idempotency key is `key`, prefixed with its owner.
 fn acquire(key: impl std::fmt::Display) -> Acquire {
-    Acquire {
-        request: RequestId::new(&format!("{OWNER}:{key}")).unwrap(),
-        resource: resource_name(),
-        load: Load::Scalar(1),
-        priority: Priority::DEFAULT,
-        wait_ms: WaitMs::NONE,
-        ttl_ms: None,
-        metadata: Metadata::default(),
-        lane: None,
-        alternatives: Vec::new(),
-        terms: None,
-        try_in_outage: false,
-    }
+    Acquire::new(RequestId::new(&format!("{OWNER}:{key}")).unwrap(), resource_name())
 }
 
 /// Copies a state by serializing its records and loading them again.
@@ -60,13 +48,11 @@ impl Fixture {
         let spec = ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap();
         let (state, holder) = (State::at_level(LEVEL_MAX), Holder::new(ID, resource_name()));
         let mut fixture = Self { state, holder, index: 0 };
-        fixture.apply(Command::PutResource(PutResource {
-            request: RequestId::new("put").unwrap(),
-            resource: resource_name(),
-            spec: spec.with_grants(Grants::Fast).unwrap(),
-            condition: Condition::Any,
-            pattern: None,
-        }));
+        fixture.apply(Command::PutResource(PutResource::new(
+            RequestId::new("put").unwrap(),
+            resource_name(),
+            spec.with_grants(Grants::Fast).unwrap(),
+        )));
 
         // A failed request makes the holder ask for a block, which the test enlarges. The holder
         // finds the block in the state when it builds its second report.

@@ -5,8 +5,7 @@ use std::ops::RangeInclusive;
 
 use rand::rngs::StdRng;
 use ratequeue_limiter::{
-    Command, Condition, DeleteResource, Grants, NamePattern, Pause, PutResource, Reply,
-    ResourceName, Resume,
+    Command, DeleteResource, Grants, NamePattern, Pause, PutResource, Reply, ResourceName, Resume,
 };
 
 use super::setup::{MS, SECOND, pick};
@@ -89,27 +88,25 @@ impl World {
         let is_pausing = matches!(change, Change::Pause | Change::Resume);
         let resource =
             if is_pausing { &self.setup.resource } else { &self.setup.change_target }.clone();
-        let (name, condition) = (resource.clone(), Condition::Any);
+        let name = resource.clone();
         let mut percent = pick(&mut self.rng, &[50, 50, 100, 100, 150]);
         commands.push(match change {
             Change::Put | Change::DisableFastGrants => {
                 let grants = if change == Change::Put { Grants::Fast } else { Grants::Committed };
                 let pattern = resource.is_template().then(|| NamePattern::new("a*").unwrap());
                 let spec = self.setup.spec(percent, grants);
-                Command::PutResource(PutResource { request, resource, spec, condition, pattern })
+                Command::PutResource(PutResource {
+                    pattern,
+                    ..PutResource::new(request, resource, spec)
+                })
             }
-            Change::Pause => {
-                Command::Pause(Pause { request, resource, for_ms: None, reason: None })
-            }
+            Change::Pause => Command::Pause(Pause::new(request, resource)),
             Change::Resume => Command::Resume(Resume { request, resource }),
             Change::Delete => {
                 (percent, deletes) = (0, deletes + 1);
                 Command::DeleteResource(DeleteResource {
-                    request,
-                    resource,
-                    condition,
                     force: true,
-                    scope: None,
+                    ..DeleteResource::new(request, resource)
                 })
             }
         });

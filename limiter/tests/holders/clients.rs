@@ -5,8 +5,8 @@
 
 use rand::RngExt;
 use ratequeue_limiter::{
-    Acquire, Adopt, Command, Extend, FastRequest, KeyId, LeaseId, LeaseView, Load, Metadata, Miss,
-    Phase, Priority, Refusal, Release, Reply, TtlMs, WaitMs, caps,
+    Acquire, Adopt, Command, Extend, FastRequest, KeyId, LeaseId, LeaseView, Load, Miss, Phase,
+    Refusal, Release, Reply, TtlMs, WaitMs, caps,
 };
 
 use super::nodes::BurstTiming;
@@ -39,17 +39,10 @@ impl World {
     /// Builds an acquire with a new idempotency key, without sending it.
     pub fn acquire(&mut self, load: u64, ttl_ms: u64, wait_ms: u64) -> Acquire {
         Acquire {
-            request: self.next_request_id(),
-            resource: self.setup.resource.clone(),
             load: Load::Scalar(load),
-            priority: Priority::DEFAULT,
             wait_ms: WaitMs::new(wait_ms).unwrap(),
             ttl_ms: Some(TtlMs::new(ttl_ms).unwrap()),
-            metadata: Metadata::default(),
-            lane: None,
-            alternatives: Vec::new(),
-            terms: None,
-            try_in_outage: false,
+            ..Acquire::new(self.next_request_id(), self.setup.resource.clone())
         }
     }
 

@@ -33,17 +33,7 @@ impl World {
         let grant = self.grants.iter_mut().rfind(|grant| grant.lease == view.id).unwrap();
         grant.until = self.now;
         let before = self.pace(nth);
-        self.commit(vec![Command::Release(Release {
-            billed: None,
-            counted: None,
-            counted_window_ms: None,
-            if_waiting: false,
-            details: None,
-            basis: ratequeue_limiter::Basis::Unstated,
-            lease: view.id,
-            used: None,
-            feedback,
-        })]);
+        self.commit(vec![Command::Release(Release { feedback, ..Release::new(view.id, None) })]);
         if self.pace(nth) >= before {
             return;
         }

@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{
-    Acquire, Algorithm, Command, Condition, Cost, FastRequest, FeedbackSpec, Grants, Holder,
-    HolderId, Kind, LEVEL_MAX, LeaseSpec, LimitDraft, LimitName, Load, LogTime, Metadata, Priority,
-    PutResource, QueueSpec, Report, RequestId, ResourceName, ResourceSpec, State, SyncBlocks,
-    TrueUp, WaitMs,
+    Acquire, Algorithm, Command, Cost, FastRequest, FeedbackSpec, Grants, Holder, HolderId, Kind,
+    LEVEL_MAX, LeaseSpec, LimitDraft, LimitName, Load, LogTime, PutResource, QueueSpec, Report,
+    RequestId, ResourceName, ResourceSpec, State, SyncBlocks, TrueUp,
 };
 
 use super::setup::{MS, SECOND};
@@ -69,13 +68,11 @@ impl Node {
         let (state, holder) = (State::at_level(LEVEL_MAX), Holder::new(ID, resource_name()));
         let mut node =
             Self { state, holder, now: 0, entries: 0, requests: 0, next_report: (0, None) };
-        node.apply(Command::PutResource(PutResource {
-            request: RequestId::new("put").unwrap(),
-            resource: resource_name(),
-            spec: preset(rpm, tpm),
-            condition: Condition::Any,
-            pattern: None,
-        }));
+        node.apply(Command::PutResource(PutResource::new(
+            RequestId::new("put").unwrap(),
+            resource_name(),
+            preset(rpm, tpm),
+        )));
         node
     }
 
@@ -106,17 +103,8 @@ impl Node {
     fn acquire(&mut self, load: Load) -> bool {
         self.requests += 1;
         let acquire = Acquire {
-            request: RequestId::new(&self.requests.to_string()).unwrap(),
-            resource: resource_name(),
             load,
-            priority: Priority::DEFAULT,
-            wait_ms: WaitMs::NONE,
-            ttl_ms: None,
-            metadata: Metadata::default(),
-            lane: None,
-            alternatives: Vec::new(),
-            terms: None,
-            try_in_outage: false,
+            ..Acquire::new(RequestId::new(&self.requests.to_string()).unwrap(), resource_name())
         };
         let request = FastRequest { acquire: &acquire, owner: None, call: 1, is_keyed: true };
         let is_fast =

@@ -92,10 +92,10 @@ use goldenscript::{Argument, ArgumentConsumer};
 use ratequeue_limiter::{
     Acquire, Algorithm, BudgetScope, ClaimName, Command, Condition, Cost, DeleteResource, Feedback,
     FeedbackPatch, FeedbackSpec, FenceClaims, IfPause, Kind, LeasePatch, LeaseSpec, LimitDraft,
-    LimitName, LimitPatch, Load, LogTime, ManualPause, Metadata, Patch, PatchResource, Pause,
-    PauseChange, Placement, ProviderQuota, PutClaimed, PutResource, QueuePatch, QueueSpec,
-    RequestId, ResourceName, ResourcePatch, ResourceSpec, Resume, SetUsage, TrueUp, TtlMs,
-    UnclaimName, WorkOutcome,
+    LimitName, LimitPatch, Load, LogTime, ManualPause, Patch, PatchResource, Pause, PauseChange,
+    Placement, ProviderQuota, PutClaimed, PutResource, QueuePatch, QueueSpec, RequestId,
+    ResourceName, ResourcePatch, ResourceSpec, Resume, SetUsage, TrueUp, TtlMs, UnclaimName,
+    WorkOutcome,
 };
 use serde::de::{DeserializeOwned, IntoDeserializer};
 
@@ -314,7 +314,7 @@ pub fn put(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PutResource> 
 
     let spec =
         ResourceSpec::new(limits, queue, lease)?.with_feedback(feedback)?.patched(&settings)?;
-    Ok(PutResource { request, resource, spec, condition, pattern })
+    Ok(PutResource { condition, pattern, ..PutResource::new(request, resource, spec) })
 }
 
 /// Parses the claim number and the fencing token of a put, if it has a `claim` argument.
@@ -327,7 +327,7 @@ pub fn claim_of_put(args: &mut ArgumentConsumer<'_>) -> Result<Option<(u64, u64)
 pub fn put_command(claim: Option<(u64, u64)>, put: PutResource, scope: BudgetScope) -> Command {
     match claim {
         Some((claim, fencing_token)) => {
-            Command::PutClaimed(PutClaimed { put, claim, fencing_token, scope })
+            Command::PutClaimed(PutClaimed { scope, ..PutClaimed::new(put, claim, fencing_token) })
         }
         None => Command::PutResource(put),
     }
@@ -343,10 +343,9 @@ pub fn claim(args: &mut ArgumentConsumer<'_>) -> Result<ClaimName> {
     let resource = resource(args)?;
     let placement = Placement::new(&args.next_pos().ok_or("missing placement")?.value)?;
     Ok(ClaimName {
-        resource,
-        placement,
         after: take(args, "after").map(number).transpose()?.unwrap_or(0),
         pattern: sharing::pattern(args)?,
+        ..ClaimName::new(resource, placement)
     })
 }
 
@@ -411,36 +410,34 @@ pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResour
         patch.feedback = Patch::Set(feedback);
     }
 
-    Ok(PatchResource { request, resource, patch, condition, scope })
+    Ok(PatchResource { condition, scope, ..PatchResource::new(request, resource, patch) })
 }
 
 /// Parses the arguments of `delete`.
 pub fn delete(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<DeleteResource> {
+    let resource = resource(args)?;
     Ok(DeleteResource {
-        resource: resource(args)?,
-        request: request_id(args, serial)?,
         condition: condition(args)?,
         force: take(args, "force").map_or(Ok(false), number)?,
         scope: billing::scope(args)?,
+        ..DeleteResource::new(request_id(args, serial)?, resource)
     })
 }
 
 /// Parses the arguments of `acquire`.
 pub fn acquire(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Acquire> {
+    let resource = resource(args)?;
+    let key = take(args, "key").map_or_else(|| format!("k{serial}"), str::to_owned);
     let acquire = Acquire {
-        resource: resource(args)?,
-        request: RequestId::new(
-            &take(args, "key").map_or_else(|| format!("k{serial}"), str::to_owned),
-        )?,
         load: take(args, "load").map(load).transpose()?.unwrap_or(Load::Scalar(1)),
         priority: decode_unchecked(take(args, "prio").map(number).transpose()?.unwrap_or(5_u8))?,
         wait_ms: decode_unchecked(take(args, "wait").map(time_ms).transpose()?.unwrap_or(0))?,
         ttl_ms: ttl(args)?,
-        metadata: Metadata::default(),
         lane: sharing::lane(args)?,
         alternatives: sharing::alternatives(args)?,
         terms: billing::terms(args)?,
         try_in_outage: take(args, "try").map_or(Ok(false), number)?,
+        ..Acquire::new(RequestId::new(&key)?, resource)
     };
 
     let mut metadata = BTreeMap::new();
@@ -499,11 +496,11 @@ pub fn feedback(args: &mut ArgumentConsumer<'_>) -> Result<Feedback> {
 
 /// Parses the arguments of `pause`.
 pub fn pause(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Pause> {
+    let resource = resource(args)?;
     Ok(Pause {
-        resource: resource(args)?,
-        request: request_id(args, serial)?,
         for_ms: take(args, "for").map(time_ms).transpose()?,
         reason: take(args, "reason").map(str::to_owned),
+        ..Pause::new(request_id(args, serial)?, resource)
     })
 }
 

@@ -117,12 +117,7 @@ fn a_change_applies_to_a_lane_before_the_sweep_reaches_it() {
 #[test]
 fn raising_and_lowering_a_ceiling_during_a_pause_grants_no_waiter() {
     let mut group = Group::with_many_lanes(LEVEL_MAX);
-    let pause = ratequeue_limiter::Pause {
-        request: group.next_request_id(),
-        resource: resource("api"),
-        for_ms: None,
-        reason: None,
-    };
+    let pause = ratequeue_limiter::Pause::new(group.next_request_id(), resource("api"));
     let put = group.put("api", &spec_with_lane_ceiling(12));
     assert!(group.apply_until_idle(vec![Command::Pause(pause), put]).is_empty());
     let resume =

@@ -16,10 +16,9 @@ mod removals;
 mod templates;
 
 use ratequeue_limiter::{
-    Acquire, Algorithm, Applied, CalendarPeriod, Command, Condition, Cost, Kind, LEVEL_MAX,
-    LaneKey, LaneName, LaneSpec, LeaseSpec, LimitDraft, LimitName, Load, LogTime, Metadata,
-    NamePattern, Outcome, Priority, PutResource, QueueSpec, RequestId, ResourceName, ResourceSpec,
-    State, WaitMs, caps,
+    Acquire, Algorithm, Applied, CalendarPeriod, Command, Cost, Kind, LEVEL_MAX, LaneKey, LaneName,
+    LaneSpec, LeaseSpec, LimitDraft, LimitName, Load, LogTime, NamePattern, Outcome, PutResource,
+    QueueSpec, RequestId, ResourceName, ResourceSpec, State, WaitMs, caps,
 };
 
 /// The state machine of one Raft group, without Raft. The test sets the time and applies entries.
@@ -74,30 +73,18 @@ impl Group {
     fn put(&mut self, name: &str, spec: &ResourceSpec) -> Command {
         let prefix = name.strip_suffix('*');
         Command::PutResource(PutResource {
-            request: self.next_request_id(),
-            resource: prefix
-                .map_or_else(|| resource(name), |prefix| resource(prefix).of_template()),
-            spec: spec.clone(),
-            condition: Condition::Any,
             pattern: prefix.map(|_| NamePattern::new(name).unwrap()),
+            ..PutResource::new(
+                self.next_request_id(),
+                prefix.map_or_else(|| resource(name), |prefix| resource(prefix).of_template()),
+                spec.clone(),
+            )
         })
     }
 
     /// Builds an acquire that does not wait.
     fn acquire(&mut self, name: &str, load: u64) -> Acquire {
-        Acquire {
-            request: self.next_request_id(),
-            resource: resource(name),
-            load: Load::Scalar(load),
-            priority: Priority::DEFAULT,
-            wait_ms: WaitMs::NONE,
-            ttl_ms: None,
-            metadata: Metadata::default(),
-            lane: None,
-            alternatives: Vec::new(),
-            terms: None,
-            try_in_outage: false,
-        }
+        Acquire { load: Load::Scalar(load), ..Acquire::new(self.next_request_id(), resource(name)) }
     }
 
     /// Builds an acquire that waits for up to a minute in a lane of `api`.

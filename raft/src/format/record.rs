@@ -112,8 +112,8 @@ impl StateSink {
 mod tests {
     use ratequeue_limiter::{
         Acquire, Change, Command, Definition, Edit, FeedbackSpec, Kind, LEVEL_MAX, LaneKey,
-        LaneName, LaneSpec, LimitDraft, LimitName, Load, LogTime, Omitted, Patch, Priority,
-        RequestId, ResourceName, ResourceSpec, WaitMs, caps,
+        LaneName, LaneSpec, LimitDraft, LimitName, Load, LogTime, Omitted, Patch, RequestId,
+        ResourceName, ResourceSpec, caps,
     };
 
     use super::*;
@@ -158,17 +158,9 @@ mod tests {
         let (mut state, lanes) = accepted.unwrap();
         let acquires = (0..200).map(|nth| {
             Command::Acquire(Acquire {
-                request: RequestId::new(&format!("r{nth}")).unwrap(),
-                resource: resource.clone(),
                 load: Load::Scalar(1 << 40),
-                priority: Priority::DEFAULT,
-                wait_ms: WaitMs::new(0).unwrap(),
-                ttl_ms: None,
-                metadata: Default::default(),
                 lane: LaneName::new(&format!("lane{}", nth % 8)).ok(),
-                alternatives: Vec::new(),
-                terms: None,
-                try_in_outage: false,
+                ..Acquire::new(RequestId::new(&format!("r{nth}")).unwrap(), resource.clone())
             })
         });
         // At this log time, the number of a window's segment has its longest encoding.

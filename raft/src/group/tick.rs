@@ -185,8 +185,8 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use ratequeue_limiter::{
-        Condition, Kind, LeaseSpec, LimitDraft, LimitName, PutResource, QueueSpec, Reply,
-        RequestId, ResourceName, ResourceSpec,
+        Kind, LeaseSpec, LimitDraft, LimitName, PutResource, QueueSpec, Reply, RequestId,
+        ResourceName, ResourceSpec,
     };
 
     use super::*;
@@ -210,13 +210,11 @@ mod tests {
         let quota =
             LimitDraft { kind: Some(Kind::Concurrency), quota: Some(1), ..LimitDraft::default() };
         let limits = BTreeMap::from([(LimitName::new("slots").unwrap(), quota)]);
-        Command::PutResource(PutResource {
-            request: RequestId::new("put").unwrap(),
-            resource: ResourceName::new("r").unwrap(),
-            spec: ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap(),
-            condition: Condition::Any,
-            pattern: None,
-        })
+        Command::PutResource(PutResource::new(
+            RequestId::new("put").unwrap(),
+            ResourceName::new("r").unwrap(),
+            ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap(),
+        ))
     }
 
     /// Returns the times of the first two ticks after a resource is created in an idle group, in
@@ -262,10 +260,11 @@ mod tests {
     #[tokio::test]
     async fn records_the_time_during_a_pause_without_leases() {
         let pause = Command::Pause(ratequeue_limiter::Pause {
-            request: RequestId::new("pause").unwrap(),
-            resource: ResourceName::new("r").unwrap(),
             for_ms: Some(20_000),
-            reason: None,
+            ..ratequeue_limiter::Pause::new(
+                RequestId::new("pause").unwrap(),
+                ResourceName::new("r").unwrap(),
+            )
         });
         assert_eq!(ticks_after(vec![put(), pause], DiskPressure::Enough).await[0], 5_000);
     }

@@ -7,9 +7,8 @@ use std::pin::pin;
 
 use futures::FutureExt;
 use ratequeue_limiter::{
-    Acquire, Command, Condition, Cost, LeaseSpec, LimitName, LimitSpec, Load, Metadata, Priority,
-    PutResource, QueueSpec, Reply, RequestId, ResourceName, ResourceSpec, Rule, TrueUp, TtlMs,
-    WaitMs,
+    Acquire, Command, Cost, LimitName, LimitSpec, PutResource, Reply, RequestId, ResourceName,
+    ResourceSpec, Rule, TtlMs, WaitMs,
 };
 
 use super::checkpoint_trigger::CheckpointPolicy;
@@ -27,40 +26,20 @@ fn apply(replica: &Replica, index: u64, stamp: LogTime, commands: Vec<Command>) 
 /// One slot that is held for a second, and the lease that waits for it.
 fn one_waits() -> (Arc<Replica>, LeaseId) {
     let resource = ResourceName::new("api").unwrap();
-    let slot = LimitSpec {
-        rule: Rule::Concurrency { quota: 1 },
-        cost: Cost::One,
-        true_up: TrueUp::Both,
-        overdraft: false,
-        time_zone: None,
-    };
-    let put = Command::PutResource(PutResource {
-        request: RequestId::new("put").unwrap(),
-        resource: resource.clone(),
-        spec: ResourceSpec {
-            feedback: ratequeue_limiter::FeedbackSpec::default(),
+    let slot = LimitSpec::new(Rule::Concurrency { quota: 1 }, Cost::One);
+    let put = Command::PutResource(PutResource::new(
+        RequestId::new("put").unwrap(),
+        resource.clone(),
+        ResourceSpec {
             limits: BTreeMap::from([(LimitName::new("slots").unwrap(), slot)]),
-            queue: QueueSpec::default(),
-            lease: LeaseSpec::default(),
-            lanes: Default::default(),
             ..ResourceSpec::default()
         },
-        condition: Condition::Any,
-        pattern: None,
-    });
+    ));
     let acquire = |key| {
         Command::Acquire(Acquire {
-            request: RequestId::new(key).unwrap(),
-            resource: resource.clone(),
-            load: Load::Scalar(1),
-            priority: Priority::DEFAULT,
             wait_ms: WaitMs::new(5_000).unwrap(),
             ttl_ms: Some(TtlMs::new(1_000).unwrap()),
-            metadata: Metadata::default(),
-            lane: None,
-            alternatives: Vec::new(),
-            terms: None,
-            try_in_outage: false,
+            ..Acquire::new(RequestId::new(key).unwrap(), resource.clone())
         })
     };
 

@@ -17,9 +17,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ratequeue_limiter::{
-    Acquire, Command, Condition, Cost, Event, LEVEL_MAX, LeaseId, LeaseSpec, LeaseView, LimitName,
-    LimitSpec, Load, Metadata, Phase, Priority, PutResource, QueueSpec, Release, Reply, RequestId,
-    ResourceName, ResourceSpec, Rule, TrueUp, TtlMs, WaitMs,
+    Acquire, Command, Cost, Event, LEVEL_MAX, LeaseId, LeaseSpec, LeaseView, LimitName, LimitSpec,
+    Phase, PutResource, Release, Reply, RequestId, ResourceName, ResourceSpec, Rule, TtlMs, WaitMs,
 };
 use ratequeue_raft::{
     Address, Attachment, CheckpointPolicy, EventBatch, Group, GroupOptions, JournalEntry,
@@ -46,46 +45,23 @@ pub fn request(text: &str) -> RequestId {
 
 /// Builds a put of a resource with `quota` concurrency slots.
 pub fn put(resource: &str, quota: u64) -> Command {
-    let limit = LimitSpec {
-        rule: Rule::Concurrency { quota },
-        cost: Cost::One,
-        true_up: TrueUp::Both,
-        overdraft: false,
-        time_zone: None,
-    };
+    let limit = LimitSpec::new(Rule::Concurrency { quota }, Cost::One);
     let spec = ResourceSpec {
-        grants: Default::default(),
-        feedback: ratequeue_limiter::FeedbackSpec::default(),
         limits: BTreeMap::from([(LimitName::new("slots").unwrap(), limit)]),
-        queue: QueueSpec::default(),
         lease: LeaseSpec { default_ttl_ms: 60_000, max_ttl_ms: 900_000 },
         ..ResourceSpec::default()
     };
     let resource = name(resource);
     let request = request(&format!("put-{resource}-{quota}"));
-    Command::PutResource(PutResource {
-        request,
-        resource,
-        spec,
-        condition: Condition::Any,
-        pattern: None,
-    })
+    Command::PutResource(PutResource::new(request, resource, spec))
 }
 
 /// Builds an acquire of one unit with the request id `id`, a maximum wait and a TTL.
 pub fn acquire_for(resource: &str, id: &str, wait_ms: u64, ttl_ms: u64) -> Command {
     Command::Acquire(Acquire {
-        request: request(id),
-        resource: name(resource),
-        load: Load::Scalar(1),
-        priority: Priority::DEFAULT,
         wait_ms: WaitMs::new(wait_ms).unwrap(),
         ttl_ms: Some(TtlMs::new(ttl_ms).unwrap()),
-        metadata: Metadata::default(),
-        lane: None,
-        alternatives: Vec::new(),
-        terms: None,
-        try_in_outage: false,
+        ..Acquire::new(request(id), name(resource))
     })
 }
 

@@ -380,8 +380,7 @@ fn a_committed_grant_that_reuses_a_fencing_token_of_a_block_is_a_breach() {
 fn a_pause_forbids_opening_a_block_but_allows_settling_a_permit() {
     let mut group = Group::fast(HOUR_MS);
     let (block, _) = group.open_block();
-    let pause =
-        Pause { request: group.next_request_id(), resource: api(), for_ms: None, reason: None };
+    let pause = Pause::new(group.next_request_id(), api());
     group.apply(0, vec![Command::Pause(pause)]);
     // The settle yields one decision, its grant. Only the forged block below is a breach.
     assert_eq!(group.settle(block, 1).len(), 1);
@@ -400,8 +399,10 @@ fn the_blocks_of_a_deleted_instance_do_not_count_for_its_successor() {
     // creates both again. The new instance grants its whole quota, which would be a breach if the
     // old block still counted.
     for is_second in [false, true] {
-        let (request, resource, condition) = (group.next_request_id(), to_delete, Condition::Any);
-        let delete = DeleteResource { request, resource, condition, force: is_second, scope: None };
+        let delete = DeleteResource {
+            force: is_second,
+            ..DeleteResource::new(group.next_request_id(), to_delete)
+        };
         let put = PutResource {
             resource: template.clone(),
             pattern: Some(NamePattern::new("a*").unwrap()),

@@ -57,8 +57,7 @@ impl Group {
 
     /// Forges the grant of a load, whether or not it fits. Returns the breaches.
     fn breaches_after_grant(mut self, load: u64) -> Vec<String> {
-        let pause =
-            Pause { request: self.next_request_id(), resource: api(), for_ms: None, reason: None };
+        let pause = Pause::new(self.next_request_id(), api());
         let acquire = self.acquire(load);
         // Pause the resource, so that the acquire is queued and gets a lease id without a grant.
         // Both commands bypass the verifier.
@@ -270,8 +269,7 @@ fn a_rejected_request_counts_against_the_quota_but_not_the_pace() {
 fn an_evicted_instance_starts_again_at_its_quota() {
     let mut group = Group::adaptive(100, 1_000);
     // Replace the resource `api` with a template, so that `api` becomes an instance.
-    let (request, resource, condition) = (group.next_request_id(), api(), Condition::Any);
-    let delete = DeleteResource { request, resource, condition, force: false, scope: None };
+    let delete = DeleteResource::new(group.next_request_id(), api());
     let put = PutResource {
         resource: ResourceName::new("all").unwrap().of_template(),
         pattern: Some(NamePattern::new("a*").unwrap()),
@@ -322,7 +320,7 @@ pub(super) fn random_feedback(random: &mut StdRng, lease: LeaseId, limit_max: u6
     let used = random.random_bool(0.6).then(|| random_load(random, 6));
     match random.random_range(0..10) {
         0..2 => Command::Recharge(Recharge { lease }),
-        2 => Command::Extend(Extend { lease, ttl_ms: None, used, feedback }),
+        2 => Command::Extend(Extend { used, feedback, ..Extend::new(lease, None) }),
         n @ 3..5 => Command::Release(Release {
             feedback,
             counted: Some(Load::Scalar(5)),

@@ -85,19 +85,8 @@ mod tests {
             LimitDraft { kind: Some(Kind::Concurrency), quota: Some(1), ..Default::default() };
         let limits = [(LimitName::new("slots").unwrap(), slots)].into();
         let spec = ResourceSpec::new(limits, Default::default(), Default::default()).unwrap();
-        let put = PutResource {
-            request: request("put"),
-            resource: resource.clone(),
-            spec,
-            condition: Default::default(),
-            pattern: None,
-        };
-        let pause = Pause {
-            request: request("pause"),
-            resource: resource.clone(),
-            for_ms: Some(500),
-            reason: None,
-        };
+        let put = PutResource::new(request("put"), resource.clone(), spec);
+        let pause = Pause { for_ms: Some(500), ..Pause::new(request("pause"), resource.clone()) };
         let mut state = State::at_level(crate::LEVEL_MAX);
         state.apply(1, LogTime(7), vec![Command::PutResource(put), Command::Pause(pause)]);
 
@@ -114,7 +103,7 @@ mod tests {
         assert!(!state.is_of_earlier_epoch(old), "there is but one");
         let resource = ResourceName::new("r").unwrap();
         let placement = Placement::new("eu").unwrap();
-        let claim = ClaimName { resource: resource.clone(), placement, after: 0, pattern: None };
+        let claim = ClaimName::new(resource.clone(), placement);
         state.apply(1, LogTime::default(), vec![Command::Claim(claim)]);
 
         let first = next_epoch(state.highest_number());

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{
-    Acquire, Command, Condition, EventKind, Keepalive, LEVEL_MAX, LaneName, LeaseId, LogTime,
-    Metadata, Priority, PutResource, Release, RequestId, ResourceName, State, WaitMs, caps,
+    Acquire, Command, EventKind, Keepalive, LEVEL_MAX, LaneName, LeaseId, LogTime, PutResource,
+    Release, RequestId, ResourceName, State, WaitMs, caps,
 };
 
 use super::workload::Workload;
@@ -99,28 +99,12 @@ impl<'a> Run<'a> {
         let request = RequestId::new(&format!("r{}", self.index)).unwrap();
         let (resource, workload) = (ResourceName::new("api").unwrap(), self.workload);
         match step {
-            Step::Put => {
-                let (spec, condition) = (workload.spec(), Condition::Any);
-                Command::PutResource(PutResource {
-                    request,
-                    resource,
-                    spec,
-                    condition,
-                    pattern: None,
-                })
-            }
+            Step::Put => Command::PutResource(PutResource::new(request, resource, workload.spec())),
             Step::Acquire(tenant) => Command::Acquire(Acquire {
-                request,
-                resource,
                 load: workload.tenants[tenant].load.clone(),
-                priority: Priority::DEFAULT,
                 wait_ms: WaitMs::new(caps::DURATION_MS_MAX).unwrap(),
-                ttl_ms: None,
-                metadata: Metadata::default(),
                 lane: LaneName::new(&format!("t{tenant}")).ok(),
-                alternatives: Vec::new(),
-                terms: None,
-                try_in_outage: false,
+                ..Acquire::new(request, resource)
             }),
             Step::Release(tenant, lease) => {
                 self.schedule(at_s, Step::Acquire(tenant));

@@ -187,13 +187,11 @@ impl<'a> Trial<'a> {
 
         let queue = core::QueuePatch { max_wait_ms: Patch::Set(60_000), ..Default::default() };
         let (queue, fail_fast) = (Patch::Set(queue), Patch::Reset);
-        let patch = core::PatchResource {
-            request: core::RequestId::new("patch").unwrap(),
-            resource: state.resource(resource).unwrap().template.unwrap_or(resource.clone()),
-            patch: core::ResourcePatch { queue, fail_fast, ..Default::default() },
-            condition: core::Condition::Any,
-            scope: None,
-        };
+        let patch = core::PatchResource::new(
+            core::RequestId::new("patch").unwrap(),
+            state.resource(resource).unwrap().template.unwrap_or(resource.clone()),
+            core::ResourcePatch { queue, fail_fast, ..Default::default() },
+        );
         trial.apply(Command::PatchResource(patch)).unwrap();
         Ok(trial)
     }
@@ -223,7 +221,6 @@ impl<'a> Trial<'a> {
             wait_ms: core::WaitMs::new(wait_ms).unwrap(),
             alternatives: Default::default(),
             terms: None,
-            try_in_outage: false,
             ..acquire.clone()
         };
         let Reply::Acquired(lease) = self.apply(Command::Acquire(acquire))? else { unreachable!() };

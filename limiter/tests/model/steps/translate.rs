@@ -102,8 +102,8 @@ fn feedback(report: &Report) -> core::Feedback {
         quotas: described.iter().map(|(name, _)| (limit_name(name), quota)).collect(),
         outcome: throttled.or(report.is_ok.map(outcome)),
         retry_after_ms: report.throttled.flatten(),
-        overloaded: false,
         observed: report.observed.iter().map(|(name, left)| (limit_name(name), *left)).collect(),
+        ..core::Feedback::default()
     }
 }
 
@@ -334,29 +334,25 @@ pub fn command(
     match command {
         Command::Put { request: id, resource, spec: next, condition: precondition } => {
             core::Command::PutResource(core::PutResource {
-                request: request(*id),
-                resource: resource_name(resource),
-                spec: spec(next),
                 condition: condition(*precondition),
                 pattern: pattern(resource),
+                ..core::PutResource::new(request(*id), resource_name(resource), spec(next))
             })
         }
         Command::Patch { request: id, resource, limit, change: next, condition: precondition } => {
             core::Command::PatchResource(core::PatchResource {
-                request: request(*id),
-                resource: resource_name(resource),
-                patch: patch(limit, next),
                 condition: condition(*precondition),
-                scope: None,
+                ..core::PatchResource::new(
+                    request(*id),
+                    resource_name(resource),
+                    patch(limit, next),
+                )
             })
         }
         Command::Delete { request: id, resource, force } => {
             core::Command::DeleteResource(core::DeleteResource {
-                request: request(*id),
-                resource: resource_name(resource),
-                condition: core::Condition::Any,
                 force: *force,
-                scope: None,
+                ..core::DeleteResource::new(request(*id), resource_name(resource))
             })
         }
         Command::Acquire(source, 0) => core::Command::Acquire(acquire(source, names)),
@@ -371,8 +367,6 @@ pub fn command(
             for_good: *for_good,
         }),
         Command::Release { request, report } => core::Command::Release(core::Release {
-            lease: lease_of(*request),
-            used: used(report.used, names),
             feedback: feedback(report),
             billed: report.billed.map(|parts| map(parts.iter().copied())),
             counted: used(report.counted, names),
@@ -384,19 +378,16 @@ pub fn command(
                 _ => core::Basis::Unstated,
             },
             details: details(report).boxed(),
-            if_waiting: false,
+            ..core::Release::new(lease_of(*request), used(report.used, names))
         }),
         Command::Extend { request, ttl_ms, report } => core::Command::Extend(core::Extend {
-            lease: lease_of(*request),
-            ttl_ms: ttl_ms.map(ttl),
             used: used(report.used, names),
             feedback: feedback(report),
+            ..core::Extend::new(lease_of(*request), ttl_ms.map(ttl))
         }),
         Command::Pause { request: id, resource, for_ms } => core::Command::Pause(core::Pause {
-            request: request(*id),
-            resource: resource_name(resource),
             for_ms: *for_ms,
-            reason: None,
+            ..core::Pause::new(request(*id), resource_name(resource))
         }),
         Command::Resume { request: id, resource } => core::Command::Resume(core::Resume {
             request: request(*id),
@@ -432,8 +423,6 @@ pub fn command(
 fn acquire(source: &Acquire, names: Dimensions) -> core::Acquire {
     let user = source.user.map(|user| ("user".to_owned(), user.to_owned()));
     core::Acquire {
-        request: request(source.request),
-        resource: resource_name(source.resource),
         load: load(&source.load, names),
         priority: core::Priority::new(source.priority.into()).unwrap(),
         wait_ms: core::WaitMs::new(source.wait_ms).unwrap(),
@@ -442,7 +431,7 @@ fn acquire(source: &Acquire, names: Dimensions) -> core::Acquire {
         lane: source.given_lane().map(|lane| core::LaneName::new(lane).unwrap()),
         alternatives: source.alternatives.iter().map(|name| resource_name(name)).collect(),
         terms: terms(source.terms, names).boxed(),
-        try_in_outage: false,
+        ..core::Acquire::new(request(source.request), resource_name(source.resource))
     }
 }
 

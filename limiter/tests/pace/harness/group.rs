@@ -1,9 +1,9 @@
 //! A state machine with one resource, and a resource definition like those of the presets.
 
 use ratequeue_limiter::{
-    Acquire, Algorithm, Applied, Command, Condition, Cost, FeedbackSpec, Kind, LEVEL_EDITS,
-    LEVEL_MAX, LaneName, LeaseSpec, LimitDraft, LimitName, Load, LogTime, Metadata, Priority,
-    PutResource, QueueSpec, RequestId, ResourceName, ResourceSpec, State, WaitMs, caps,
+    Acquire, Algorithm, Applied, Command, Cost, FeedbackSpec, Kind, LEVEL_EDITS, LEVEL_MAX,
+    LaneName, LeaseSpec, LimitDraft, LimitName, Load, LogTime, Priority, PutResource, QueueSpec,
+    RequestId, ResourceName, ResourceSpec, State, WaitMs, caps,
 };
 
 use super::seeds::env_number;
@@ -30,8 +30,7 @@ impl Group {
             tries_in_outage: true,
             index: 0,
         };
-        let (request, spec, condition) = (group.request_id(), spec.clone(), Condition::Any);
-        let put = PutResource { request, resource: resource(), spec, condition, pattern: None };
+        let put = PutResource::new(group.request_id(), resource(), spec.clone());
         group.apply(Command::PutResource(put)).outcomes.remove(0).unwrap();
         group
     }
@@ -65,17 +64,12 @@ impl Group {
     /// Builds an acquire with the maximum wait. An empty `lane` selects the default lane.
     pub fn waiting_acquire(&self, lane: &str, priority: Priority, load: Load) -> Command {
         Command::Acquire(Acquire {
-            request: self.request_id(),
-            resource: resource(),
             load,
             priority,
             wait_ms: WaitMs::new(caps::DURATION_MS_MAX).unwrap(),
-            ttl_ms: None,
-            metadata: Metadata::default(),
             lane: LaneName::new(lane).ok(),
-            alternatives: Vec::new(),
-            terms: None,
             try_in_outage: self.tries_in_outage,
+            ..Acquire::new(self.request_id(), resource())
         })
     }
 }
@@ -115,7 +109,7 @@ pub fn preset(quotas: [f64; 2]) -> ResourceSpec {
         max_waiting: 100_000,
         ..QueueSpec::default()
     };
-    let feedback = FeedbackSpec { max_pause_ms: 60_000, headroom_percent: 5, adaptive: true };
+    let feedback = FeedbackSpec { headroom_percent: 5, adaptive: true, ..FeedbackSpec::default() };
     let spec = ResourceSpec::new(limits.collect(), queue, LeaseSpec::default());
     spec.unwrap().with_feedback(feedback).unwrap()
 }

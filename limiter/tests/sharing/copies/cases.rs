@@ -6,9 +6,8 @@
 use std::ops::Bound;
 
 use ratequeue_limiter::{
-    Acquire, BudgetFault, CalendarPeriod, Call, Command, Condition, Cost, DeleteResource,
-    LEVEL_COPIES, LeaseState, Pause, Refusal, ResourceSpec, Resume, SetUsage, SyncBudgets, WaitMs,
-    caps,
+    Acquire, BudgetFault, CalendarPeriod, Call, Command, Cost, DeleteResource, LEVEL_COPIES,
+    LeaseState, Pause, Refusal, ResourceSpec, Resume, SetUsage, SyncBudgets, WaitMs, caps,
 };
 
 use super::{CAP, Region, World, budget_spec, tenant};
@@ -101,10 +100,8 @@ fn a_new_cap_an_override_and_a_pause_reach_the_copies() {
     for for_ms in [Some(4_000), None] {
         let (request, resource) = (world.global.next_request_id(), tenant("acme"));
         world.commit_and_replicate(Command::Pause(Pause {
-            request,
-            resource,
             for_ms,
-            reason: None,
+            ..Pause::new(request, resource)
         }));
         let retry_after_ms = for_ms.unwrap_or(caps::RETRY_AFTER_PAUSED_MS);
         assert_eq!(world.expect_rejection(EU, 1), BudgetFault::Paused { retry_after_ms });
@@ -156,13 +153,9 @@ fn disabling_copies_hides_a_budget_from_regions_but_keeps_their_charges() {
 
     // After the template is deleted, the unreported 60 must not create the budget again.
     let (request, resource) = (world.global.next_request_id(), resource("tenant:").of_template());
-    let (condition, force, scope) = (Condition::Any, true, None);
     world.commit_and_replicate(Command::DeleteResource(DeleteResource {
-        request,
-        resource,
-        condition,
-        force,
-        scope,
+        force: true,
+        ..DeleteResource::new(request, resource)
     }));
     assert_eq!(world.expect_rejection(EU, 1), BudgetFault::NotFound);
     world.exchange_reports();

@@ -35,13 +35,8 @@ fn a_period_counts_its_charges_again_after_a_wrong_clock() {
 fn the_held_leases_of_a_deleted_resource_are_due_in_its_rows() {
     for is_lost in [false, true] {
         let mut group = Group::with_budgets();
-        let delete = Command::DeleteResource(DeleteResource {
-            request: group.next_request_id(),
-            resource: resource("gpt"),
-            condition: Condition::Any,
-            force: false,
-            scope: None,
-        });
+        let delete =
+            Command::DeleteResource(DeleteResource::new(group.next_request_id(), resource("gpt")));
         let is_row = |key: &RecordKey| matches!(key, RecordKey::Usage(_));
         let applied = group.state.apply(group.index + 1, LogTime(0), vec![delete.clone()]);
         let records = group.state.to_records().filter(|(key, _)| !(is_lost && is_row(key)));

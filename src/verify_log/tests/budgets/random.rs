@@ -189,7 +189,7 @@ impl History {
         match self.random.random_range(0..12) {
             0 => Command::Detach(Detach { calls: vec![(lease, 1)], for_good: true }),
             1 => Command::Recharge(Recharge { lease }),
-            2..7 => Command::Extend(Extend { lease, ttl_ms: None, used, feedback }),
+            2..7 => Command::Extend(Extend { used, feedback, ..Extend::new(lease, None) }),
             n => {
                 let basis = self.pick(&[
                     Basis::Unstated,
@@ -206,15 +206,13 @@ impl History {
                 let counted_window_ms = (n == 8).then_some(1);
                 let details = self.random_details(billed.as_ref()).boxed();
                 Command::Release(Release {
-                    lease,
-                    used,
                     feedback,
                     billed,
                     counted,
                     counted_window_ms,
                     basis,
                     details,
-                    if_waiting: false,
+                    ..Release::new(lease, used)
                 })
             }
         }
@@ -229,15 +227,11 @@ impl History {
         let target = self.pick(&[&BUDGETS[..], &MODELS].concat());
         match self.random.random_range(0..12) {
             0 => {
-                let (resource, condition) =
-                    (resource(self.pick(&[target, defined])), Condition::Any);
+                let resource = resource(self.pick(&[target, defined]));
                 let force = resource.is_template();
                 Command::DeleteResource(DeleteResource {
-                    request,
-                    resource,
-                    condition,
                     force,
-                    scope: None,
+                    ..DeleteResource::new(request, resource)
                 })
             }
             1 => {
@@ -251,7 +245,7 @@ impl History {
             }
             2 => {
                 let for_ms = Some(self.pick(&[50, 1_000]));
-                Command::Pause(Pause { request, resource: resource(target), for_ms, reason: None })
+                Command::Pause(Pause { for_ms, ..Pause::new(request, resource(target)) })
             }
             3..6 => {
                 // A wrong clock reports a later day, and the next report returns from it.

@@ -13,9 +13,8 @@ use bytes::Bytes;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use ratequeue_limiter::{
-    Acquire, Command, Condition, Cost, LEVEL_MAX, LeaseSpec, LimitName, LimitSpec, Load, LogTime,
-    Metadata, Priority, PutResource, QueueSpec, RequestId, ResourceName, ResourceSpec, Rule, State,
-    TrueUp, TtlMs, WaitMs,
+    Acquire, Command, Cost, LEVEL_MAX, LimitName, LimitSpec, LogTime, PutResource, RequestId,
+    ResourceName, ResourceSpec, Rule, State, TtlMs, WaitMs,
 };
 use ratequeue_storage::{
     Entry, GroupName, Header, LogId, LogOptions, LogStore, ReadLimit, Slot, SlotError, SpaceProbe,
@@ -86,43 +85,19 @@ fn random_commands(index: u64, random: &mut StdRng) -> Vec<Command> {
         return vec![Command::RaiseLevel(LEVEL_MAX)];
     }
     let resource = ResourceName::new(&format!("r{}", random.random_range(0..4))).unwrap();
-    let limit = LimitSpec {
-        rule: Rule::Concurrency { quota: 2 },
-        cost: Cost::One,
-        true_up: TrueUp::Both,
-        overdraft: false,
-        time_zone: None,
-    };
+    let limit = LimitSpec::new(Rule::Concurrency { quota: 2 }, Cost::One);
     let spec = ResourceSpec {
-        feedback: ratequeue_limiter::FeedbackSpec::default(),
         limits: BTreeMap::from([(LimitName::new("slots").unwrap(), limit)]),
-        queue: QueueSpec::default(),
-        lease: LeaseSpec::default(),
-        lanes: Default::default(),
         ..ResourceSpec::default()
     };
 
     let request = RequestId::new(&format!("q{index}")).unwrap();
-    let put = PutResource {
-        request: request.clone(),
-        resource: resource.clone(),
-        spec,
-        condition: Condition::Any,
-        pattern: None,
-    };
+    let put = PutResource::new(request.clone(), resource.clone(), spec);
 
     let acquire = Acquire {
-        request,
-        resource,
-        load: Load::Scalar(1),
-        priority: Priority::DEFAULT,
         wait_ms: WaitMs::new(5_000).unwrap(),
         ttl_ms: Some(TtlMs::new(20_000).unwrap()),
-        metadata: Metadata::default(),
-        lane: None,
-        alternatives: Vec::new(),
-        terms: None,
-        try_in_outage: false,
+        ..Acquire::new(request, resource)
     };
 
     vec![if random.random_ratio(1, 3) {
