@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
 
-use crate::collections::lane_order::LaneOrder;
+use crate::collections::lanes::order::LaneOrder;
 use crate::collections::queue::Queue;
 use crate::collections::sums::Sums;
 use crate::model::block::{Units, units_of};

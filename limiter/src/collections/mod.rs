@@ -3,13 +3,12 @@
 pub(crate) mod ended;
 pub(crate) mod id_schedule;
 pub(crate) mod index;
-pub(crate) mod lane_order;
+pub(crate) mod lanes;
 pub(crate) mod live;
 pub(crate) mod paged;
 pub(crate) mod past;
 pub(crate) mod prefixes;
 pub(crate) mod queue;
-pub(crate) mod reserves;
 pub(crate) mod shared;
 pub(crate) mod sums;
 pub(crate) mod triers;

@@ -1,12 +1,27 @@
-//! The lifecycle of a lease.
+//! The lifecycle of a lease: it waits in a queue, is held, and ends.
 //!
-//! Commands reach a resource through `access`, and `transitions` makes every change of stage. The
-//! other modules decide when: on a timer (`overdue`), when capacity is free (`advance`), when a
-//! client disconnects or returns (`client`), on a report (`usage`, `feedback`, `late`), on late
-//! delivery (`recharge`), and when an ended lease is evicted (`retention`). `lanes`, `lane_accounts`,
-//! `lane_turns` and `pool` keep the lane and the places of a lease in step with it. `change`,
-//! `lane_changes` and `instance` do the same for the spec, `budgets` and `billing` for its budgets
-//! and its spend, and `daily` for daily usage.
+//! For example, a release opens its resource through [`access`]. [`release`] corrects the lease's
+//! charges and has [`transitions`] end it. [`advance`] then grants the waiters that now fit.
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | [`access`] | Opening a resource for a command |
+//! | [`transitions`] | Queuing, granting and ending a lease |
+//! | [`advance`], [`overdue`] | Granting the waiters that fit; ending leases whose timer has fired |
+//! | [`client`] | Clients that disconnect and return |
+//! | [`release`], [`usage`] | Releases, and the true-up of rate charges |
+//! | [`feedback`] | Reports of the provider's response |
+//! | [`late`] | Reports that arrive after the expiry |
+//! | [`recharge`] | Grants that are delivered late |
+//! | [`retention`] | Retaining ended leases for retries |
+//! | [`lanes`], [`pool`] | The lane of a lease, and its places in the queues of a pool |
+//! | [`budgets`], [`billing`] | Charging budgets at the grant; correcting the bill to a report |
+//! | [`measure`], [`daily`] | Measured and estimated spend; daily usage |
+//! | [`change`], [`instance`] | Creating, changing and deleting a resource, or an instance of a template |
+//!
+//! # Invariants
+//!
+//! - Only [`transitions`] changes the stage of a lease.
 
 pub(crate) mod access;
 pub(crate) mod advance;
@@ -17,12 +32,8 @@ pub(crate) mod client;
 pub(crate) mod daily;
 pub(crate) mod feedback;
 pub(crate) mod instance;
-pub(crate) mod lane_accounts;
-pub(crate) mod lane_changes;
-pub(crate) mod lane_turns;
 pub(crate) mod lanes;
 pub(crate) mod late;
-pub(crate) mod level_4_lanes;
 pub(crate) mod measure;
 pub(crate) mod overdue;
 pub(crate) mod pool;

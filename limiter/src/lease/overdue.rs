@@ -1,6 +1,6 @@
 //! Ends leases whose timer has fired: a wait timeout, a missed keepalive, the TTL or `claim_ms`.
 
-use crate::lease::lane_accounts::Correction;
+use crate::lease::lanes::accounts::Correction;
 use crate::lease::transitions::Ending;
 use crate::model::ids::LeaseSeq;
 use crate::model::outcome::{LeaseState, Refusal};

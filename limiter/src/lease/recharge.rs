@@ -10,7 +10,7 @@
 //! extended, released or expires while deferred, the refund is taken back. The charges to its lane
 //! move along with those to the limits.
 
-use crate::lease::lane_accounts::Correction;
+use crate::lease::lanes::accounts::Correction;
 use crate::model::event::EventKind;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::lease_id::LeaseId;

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use crate::caps;
 use crate::lease::access::Legacy;
 use crate::lease::billing::UsageReport;
-use crate::lease::lane_accounts::Correction;
+use crate::lease::lanes::accounts::Correction;
 use crate::model::event::{Corrections, EventKind, UsageChange};
 use crate::model::ids::LeaseSeq;
 use crate::model::lease_id::LeaseId;

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use crate::collections::lane_order::Turn;
-use crate::collections::reserves::{ReservedHead, Reserves};
+use crate::collections::lanes::order::Turn;
+use crate::collections::lanes::reserves::{ReservedHead, Reserves};
 use crate::limit::{Fit, Limit};
 use crate::model::ids::LeaseSeq;
 use crate::model::load::Load;

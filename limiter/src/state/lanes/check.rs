@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::collections::lane_order::Listing;
+use crate::collections::lanes::order::Listing;
 use crate::limit::part::PartKind;
 use crate::limit::{Fit, Limit};
 use crate::model::ids::{LeaseSeq, ResourceId};

@@ -1,6 +1,6 @@
 //! Finds lanes, and lists each in the order of its resource.
 
-use crate::collections::lane_order::Listing;
+use crate::collections::lanes::order::Listing;
 use crate::limit::{Fit, part};
 use crate::model::ids::{LaneId, LeaseSeq, ResourceId};
 use crate::model::name::LaneName;

@@ -1,9 +1,9 @@
 //! Reads the lanes of feature level 4, which its logs need in order to replay.
 //!
 //! Such a lane has no standing, its counters follow the spec by position, and its resource keeps no
-//! sums over the reserves. `lease/level_4_lanes.rs` has the rules that change these lanes.
+//! sums over the reserves. `lease/lanes/level_4.rs` has the rules that change these lanes.
 
-use crate::collections::lane_order::{Listing, Turn};
+use crate::collections::lanes::order::{Listing, Turn};
 use crate::limit::part::{self, Part, PartKind};
 use crate::limit::{Counter, Fit};
 use crate::model::ids::LeaseSeq;

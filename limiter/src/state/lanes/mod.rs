@@ -10,7 +10,12 @@
 //! | [`standing`] | Predicted usage and credit |
 //! | [`parts`], [`reserves`] | The ceilings and reserves of one lane; their sums over all lanes |
 //! | [`index`] | Finding a lane, and its place in the order |
+//! | [`read`] | Reads, for statistics |
 //! | [`level_4`] | The lanes of old logs, whose stride is the load |
+//!
+//! `lease/lanes/` updates these records, and `state/admission/turn.rs` selects the next waiter from them.
+//! Lower layers have the settings of a lane (`model/lane.rs`), the arithmetic of its ceilings and
+//! reserves (`limit/part.rs`, `limit/withheld.rs`), and the containers (`collections/lanes/`).
 //!
 //! # Invariants
 //!
@@ -26,6 +31,7 @@ pub(crate) mod check;
 pub(crate) mod index;
 pub(crate) mod level_4;
 pub(crate) mod parts;
+mod read;
 pub(crate) mod reserves;
 pub(crate) mod standing;
 pub(crate) mod stride;
@@ -35,7 +41,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use crate::collections::lane_order::Listing;
+use crate::collections::lanes::order::Listing;
 use crate::collections::queue::LaneQueue;
 use crate::limit::Counter;
 use crate::model::ids::{LeaseSeq, ResourceId};

@@ -1,7 +1,7 @@
 //! Keeps the sums over a resource's reserves in step with its lanes and its paces.
 
-use crate::collections::lane_order::Listing;
-use crate::collections::reserves::{LimitReserves, ReservedHead, Reserves};
+use crate::collections::lanes::order::Listing;
+use crate::collections::lanes::reserves::{LimitReserves, ReservedHead, Reserves};
 use crate::limit::part::{self, PartKind, Whole};
 use crate::limit::withheld::Withheld;
 use crate::limit::{Counter, Limit};

@@ -12,7 +12,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
-use crate::collections::lane_order::Listing;
+use crate::collections::lanes::order::Listing;
 use crate::limit::part::Part;
 use crate::model::ids::{LaneId, LeaseSeq};
 use crate::model::time::{LogTime, us};

@@ -10,7 +10,6 @@
 //!   to a copy.
 
 pub(crate) mod blocks;
-pub(crate) mod lanes;
 pub(crate) mod leases;
 pub(crate) mod quotas;
 pub(crate) mod resources;

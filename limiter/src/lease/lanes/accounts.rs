@@ -2,8 +2,8 @@
 //! Nothing here has any effect on a resource without lanes.
 
 use crate::collections::queue::LaneQueue;
-use crate::lease::lane_turns::Entitlement;
-use crate::lease::level_4_lanes;
+use crate::lease::lanes::level_4;
+use crate::lease::lanes::turns::Entitlement;
 use crate::limit::gate::Origin;
 use crate::limit::{Charge, Counter, Limit};
 use crate::model::ids::{LeaseSeq, ResourceId};
@@ -81,10 +81,8 @@ impl EditLane<'_> {
             for (amounts, counters, is_ceiling) in
                 [(&settings.max, ceilings, true), (&settings.reserve, reserves, false)]
             {
-                level_4_lanes::map_parts(spec, amounts, counters, |limit| {
-                    change(limit, is_ceiling)
-                })
-                .for_each(drop);
+                level_4::map_parts(spec, amounts, counters, |limit| change(limit, is_ceiling))
+                    .for_each(drop);
             }
             return;
         };

@@ -74,7 +74,7 @@ impl State {
 
     /// The id and the record of a resource. An instance that is not in use has no id, and the record
     /// of its template.
-    pub(super) fn find_or_template(
+    pub(crate) fn find_or_template(
         &self,
         name: &ResourceName,
     ) -> Option<(Option<ResourceId>, Cow<'_, ResourceRecord>)> {
@@ -86,7 +86,7 @@ impl State {
         Some((None, Cow::Owned(record)))
     }
 
-    pub(super) fn parts_usage(
+    pub(crate) fn parts_usage(
         &self,
         id: Option<ResourceId>,
         record: &ResourceRecord,

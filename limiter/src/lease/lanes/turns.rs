@@ -1,8 +1,8 @@
 //! Moves the virtual time of a lane: when it takes a turn, and when its usage is reported.
 
 use crate::caps;
-use crate::collections::lane_order::Turn;
-use crate::lease::lane_accounts::EditLane;
+use crate::collections::lanes::order::Turn;
+use crate::lease::lanes::accounts::EditLane;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::spec::Cost;
 use crate::state::State;

@@ -2,8 +2,8 @@
 //! once it has nothing to remember.
 
 use crate::caps;
-use crate::collections::lane_order::Listing;
-use crate::lease::level_4_lanes;
+use crate::collections::lanes::order::Listing;
+use crate::lease::lanes::level_4;
 use crate::limit::{HeldCost, part};
 use crate::model::ids::{LaneId, LeaseSeq, ResourceId};
 use crate::model::load::Load;
@@ -111,8 +111,8 @@ impl State {
             lane.standing =
                 Some(Box::new(Standing { epoch: *epoch, parts, ..Standing::default() }));
         } else {
-            lane.ceilings = level_4_lanes::counters(resource, &settings.max, &[], held, now);
-            lane.reserves = level_4_lanes::counters(resource, &settings.reserve, &[], held, now);
+            lane.ceilings = level_4::counters(resource, &settings.max, &[], held, now);
+            lane.reserves = level_4::counters(resource, &settings.reserve, &[], held, now);
         }
         let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);
         meta.lanes_made += 1;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
-use crate::collections::reserves::Reserves;
+use crate::collections::lanes::reserves::Reserves;
 use crate::model::ids::{LaneId, LeaseSeq};
 use crate::model::time::LogTime;
 
