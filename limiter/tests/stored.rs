@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 use ratequeue_limiter::{
     Acquire, Adopt, Algorithm, BeginPeriod, Calendar, CalendarPeriod, ClaimName, Command,
     Condition, Cost, DeleteResource, Extend, FastRequest, Feedback, FeedbackPatch, Grants, Holder,
-    HolderId, KeyId, Kind, LEVEL_FAST, LEVEL_PACE, LEVEL_RESTS, LEVEL_SHARING, LaneKey, LaneName,
-    LanePatch, LaneSpec, LeaseId, LeaseSpec, LimitDraft, LimitName, LimitPatch, Load, LogTime,
-    Metadata, NamePattern, Patch, PatchResource, Placement, Priority, ProviderQuota, PutResource,
-    QueueSpec, RecordKey, Release, Reply, Report, RequestId, ResourceName, ResourcePatch,
-    ResourceSpec, State, TtlMs, WaitMs, WorkOutcome, ZoneName,
+    HolderId, KeyId, Kind, LEVEL_FAST, LEVEL_PACE, LEVEL_PROBE_PAUSES, LEVEL_SHARING, LaneKey,
+    LaneName, LanePatch, LaneSpec, LeaseId, LeaseSpec, LimitDraft, LimitName, LimitPatch, Load,
+    LogTime, Metadata, NamePattern, Patch, PatchResource, Placement, Priority, ProviderQuota,
+    PutResource, QueueSpec, RecordKey, Release, Reply, Report, RequestId, ResourceName,
+    ResourcePatch, ResourceSpec, State, TtlMs, WaitMs, WorkOutcome, ZoneName,
 };
 
 /// Digests of a state at level 1 after each entry of [`apply_level_1_commands`]. They were recorded
@@ -291,7 +291,7 @@ fn a_resource_with_a_reduced_pace_keeps_its_bytes() {
 }
 
 /// A *rest* is a short pause after a 429 from a provider whose headers show free quota. The number
-/// of requests that succeed between rests tells a hidden limit from a busy provider.
+/// of requests that succeed between probe pauses tells a hidden limit from a busy provider.
 #[test]
 fn a_resource_between_two_rests_keeps_its_bytes() {
     let tpm = LimitName::new("tpm").unwrap();
@@ -308,9 +308,9 @@ fn a_resource_between_two_rests_keeps_its_bytes() {
         throttled_for(500),
     ];
     // One command is applied every 0.6 s, so that each rest has ended before the next request.
-    let state = state_after_reports(LEVEL_RESTS, 600_000, 1, reports);
+    let state = state_after_reports(LEVEL_PROBE_PAUSES, 600_000, 1, reports);
 
-    assert_eq!(resource_hex(&state), include_str!("stored/rests.hex").trim_end());
+    assert_eq!(resource_hex(&state), include_str!("stored/probe_pauses.hex").trim_end());
 }
 
 #[test]

@@ -493,13 +493,13 @@ fn caused(cause: Cause, resource: Option<&ResourceName>, group: Option<&Group>) 
     let name = resource.map_or("It", ResourceName::template_name);
     match cause {
         Cause::Refused(Refusal::Budget(refusal)) => over_budget(&refusal, group),
-        Cause::Hopeless(Refusal::LimitExceeded(blocked)) => {
+        Cause::RejectedEarly(Refusal::LimitExceeded(blocked)) => {
             Failure::blocked(ErrorCode::LimitExceeded, NOT_IN_TIME, &blocked)
         }
-        Cause::Hopeless(Refusal::Paused { retry_after_ms }) => {
+        Cause::RejectedEarly(Refusal::Paused { retry_after_ms }) => {
             Failure::paused(PAUSED_TOO_LONG, retry_after_ms)
         }
-        Cause::Refused(refusal) | Cause::Hopeless(refusal) => refusal.into(),
+        Cause::Refused(refusal) | Cause::RejectedEarly(refusal) => refusal.into(),
         Cause::BudgetWithoutCopies(budget) => {
             let detail = format!(
                 "Budget {budget} is global and does not have regional_copies, so a resource in the \

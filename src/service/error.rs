@@ -37,7 +37,7 @@ pub enum Cause {
     Refused(Refusal),
     /// An acquire was rejected on arrival, because it could not be granted within its wait.
     #[error("{0}")]
-    Hopeless(Refusal),
+    RejectedEarly(Refusal),
     /// A regional resource names this global budget.
     #[error("the budget {0} does not have regional_copies")]
     BudgetWithoutCopies(ResourceName),
@@ -159,7 +159,7 @@ impl ServiceError {
 
     /// Returns true if a limit, a pause or a queue has rejected an acquire.
     pub fn is_limited(&self) -> bool {
-        let (Cause::Refused(refusal) | Cause::Hopeless(refusal)) = &*self.cause else {
+        let (Cause::Refused(refusal) | Cause::RejectedEarly(refusal)) = &*self.cause else {
             return false;
         };
         if let Refusal::Budget(budget) = refusal {
@@ -206,7 +206,7 @@ impl ServiceError {
                 | Refusal::Internal(_),
             ) => false,
             Cause::Refused(_) | Cause::Unavailable(SubmitError::Overloaded) => true,
-            Cause::Hopeless(_)
+            Cause::RejectedEarly(_)
             | Cause::Shed(_)
             | Cause::BudgetWithoutCopies(_)
             | Cause::GrantExpired(_)
@@ -262,7 +262,7 @@ impl ServiceError {
         if let Cause::Refused(refusal @ (Refusal::LimitExceeded(_) | Refusal::Paused { .. })) =
             &*self.cause
         {
-            *self.cause = Cause::Hopeless(refusal.clone());
+            *self.cause = Cause::RejectedEarly(refusal.clone());
         }
         self
     }

@@ -66,7 +66,7 @@ pub(crate) static NONE: Leases = Leases {
         priorities: BTreeMap::new(),
         dimensions: BTreeMap::new(),
         duplicates: None,
-        triers: None,
+        flagged: None,
     },
     deferred: BTreeSet::new(),
     held: BTreeSet::new(),

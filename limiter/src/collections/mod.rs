@@ -1,6 +1,7 @@
 //! Containers, which contain no rules about limits or leases.
 
 pub(crate) mod ended;
+pub(crate) mod flagged_waiters;
 pub(crate) mod id_schedule;
 pub(crate) mod index;
 pub(crate) mod lanes;
@@ -11,4 +12,3 @@ pub(crate) mod prefixes;
 pub(crate) mod queue;
 pub(crate) mod shared;
 pub(crate) mod sums;
-pub(crate) mod triers;

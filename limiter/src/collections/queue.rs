@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::collections::triers::Triers;
+use crate::collections::flagged_waiters::FlaggedWaiters;
 use crate::model::ids::LeaseSeq;
 use crate::model::name::LimitName;
 
@@ -23,7 +23,7 @@ pub(crate) struct Queue {
     /// `None` until a pool's waiter joins that also waits for an earlier resource.
     pub(crate) duplicates: Option<Box<Duplicates>>,
     /// `None` until a waiter with `try_in_outage` joins.
-    pub(crate) triers: Option<Box<Triers>>,
+    pub(crate) flagged: Option<Box<FlaggedWaiters>>,
 }
 
 /// The waiters that also wait for an earlier resource of their pool.
@@ -220,7 +220,7 @@ impl Queue {
     /// Removes a waiter. Returns false if it was not queued.
     pub fn remove(&mut self, priority: u8, seq: LeaseSeq) -> bool {
         self.unmark_duplicate(seq);
-        self.triers.iter_mut().for_each(|triers| triers.remove(priority, seq));
+        self.flagged.iter_mut().for_each(|flagged| flagged.remove(priority, seq));
         self.dimensions.values_mut().for_each(|queue| _ = queue.remove(priority, seq));
         let Some(queue) = self.priorities.get_mut(&priority) else { return false };
         let removed = queue.set_status(seq, Status::Removed);
@@ -235,7 +235,7 @@ impl Queue {
         if let Some(Duplicates { waiting, skipped }) = self.duplicates.as_deref_mut() {
             skipped.extend(waiting.take(&seq));
         }
-        self.triers.iter_mut().for_each(|triers| triers.set_skipped(priority, seq, true));
+        self.flagged.iter_mut().for_each(|flagged| flagged.set_skipped(priority, seq, true));
         self.dimensions.values_mut().for_each(|queue| queue.skip(priority, seq));
         self.priorities.get_mut(&priority).map(|queue| queue.set_status(seq, Status::Skipped));
     }
@@ -245,7 +245,7 @@ impl Queue {
         if let Some(Duplicates { waiting, skipped }) = self.duplicates.as_deref_mut() {
             waiting.extend(skipped.take(&seq));
         }
-        self.triers.iter_mut().for_each(|triers| triers.set_skipped(priority, seq, false));
+        self.flagged.iter_mut().for_each(|flagged| flagged.set_skipped(priority, seq, false));
         self.dimensions.values_mut().for_each(|queue| queue.unskip(priority, seq));
         self.priorities.get_mut(&priority).map(|queue| queue.set_status(seq, Status::Waiting));
     }

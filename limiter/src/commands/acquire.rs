@@ -28,8 +28,8 @@ enum Admission {
         is_bypass: bool,
     },
     Queued,
-    /// It would wait in vain.
-    Hopeless(Box<Refusal>),
+    /// The request cannot be granted within its wait.
+    RejectedEarly(Box<Refusal>),
 }
 
 impl State {
@@ -70,8 +70,9 @@ impl State {
         let mut preferred = SmallVec::<[_; 4]>::from_slice(ids);
         if is_pool && acquire.try_in_outage {
             let resources = &self.records.resources;
-            preferred
-                .sort_by_key(|id| resources.get(*id).is_some_and(|it| it.is_shunned(entry.now)));
+            preferred.sort_by_key(|id| {
+                resources.get(*id).is_some_and(|it| it.should_be_avoided(entry.now))
+            });
         }
         for id in preferred {
             let terms = self.records.resource(id)?.spec.terms(acquire, self.level());
@@ -90,7 +91,7 @@ impl State {
                     queued.get_or_insert((id, terms));
                     continue;
                 }
-                Ok(Admission::Hopeless(refusal)) => {
+                Ok(Admission::RejectedEarly(refusal)) => {
                     // Leaving this queue out must not shorten the wait in the others.
                     wait_ms = wait_ms.max(terms.wait_ms);
                     *refusal
@@ -213,9 +214,9 @@ impl State {
             }
             let deadline = || now.after_ms(self.longest_wait_ms(members, acquire));
             if resource.spec.fail_fast
-                && self.is_hopeless(resource.with_id(id), request, deadline())
+                && self.cannot_meet_deadline(resource.with_id(id), request, deadline())
             {
-                return Ok(Admission::Hopeless(Box::new(without_wait())));
+                return Ok(Admission::RejectedEarly(Box::new(without_wait())));
             }
             if !self.has_queue_space(resource.with_id(id), lane) {
                 return Err(Refusal::QueueFull(blocked()));

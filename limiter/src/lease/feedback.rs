@@ -1,4 +1,4 @@
-//! Applies what a holder learned from the provider. Feedback can only lower what is admitted.
+//! Applies a holder's report of the provider's response. Feedback can only lower what is admitted.
 
 use smallvec::SmallVec;
 
@@ -64,9 +64,9 @@ impl State {
 
         self.note_outcome(lease.number(), feedback.outcome)?;
         self.follow_limits(entry.now, lease.number(), feedback)?;
-        let is_forgiven = feedback.overloaded && self.apply_overload(entry.now, lease.number())?;
+        let is_exempt = feedback.overloaded && self.apply_overload(entry.now, lease.number())?;
         match feedback.outcome {
-            Some(WorkOutcome::Throttled) if !is_forgiven => {
+            Some(WorkOutcome::Throttled) if !is_exempt => {
                 self.apply_rejection(entry, lease, feedback)?;
             }
             Some(outcome @ (WorkOutcome::Throttled | WorkOutcome::Failed)) => {
@@ -77,7 +77,7 @@ impl State {
             Some(WorkOutcome::Ok) | None if kind == ReportKind::Final => {
                 self.apply_success(entry, lease.number(), feedback, has_usage)?;
             }
-            Some(WorkOutcome::Ok) => self.end_run(entry, lease.number())?,
+            Some(WorkOutcome::Ok) => self.detect_recovery(entry, lease.number())?,
             None => {}
         }
         report_usage(self, entry)?;
@@ -170,7 +170,7 @@ impl State {
         Ok(())
     }
 
-    /// Lowers the limits to what the provider has left.
+    /// Lowers the limits to the remaining quotas that the provider reports.
     fn apply_observations(
         &mut self,
         entry: &mut Entry,
@@ -211,8 +211,8 @@ impl State {
         Ok(())
     }
 
-    /// Counts a release as a success, unless it is silent and follows a `throttled` report. Only
-    /// evidence ends a run of overloads, or raises an open quota.
+    /// Counts a release as a success, unless it has no outcome and follows a `throttled` report. Only
+    /// evidence of a response ends an outage, or raises an open quota.
     fn apply_success(
         &mut self,
         entry: &mut Entry,
@@ -230,7 +230,7 @@ impl State {
             || lease.has_totals()
             || !level.needs_evidence();
         if is_proven {
-            self.end_run(entry, seq)?;
+            self.detect_recovery(entry, seq)?;
         }
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let record = changes.edit(lease.resource.key(), &mut resource.record);
@@ -238,15 +238,19 @@ impl State {
         Ok(())
     }
 
-    /// Applies a success to a run of overloads, if there is one.
-    fn end_run(&mut self, entry: &mut Entry, seq: LeaseSeq) -> Result<(), InvariantViolation> {
+    /// Passes a success to the outage detector, if any, and emits the resulting change of the pause.
+    fn detect_recovery(
+        &mut self,
+        entry: &mut Entry,
+        seq: LeaseSeq,
+    ) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
-        if resource.run().is_none() {
+        if resource.outage_detector().is_none() {
             return Ok(());
         }
         let (before, was_active) = (resource.paused(entry.now), resource.resumes_at().is_some());
         let record = changes.edit(lease.resource.key(), &mut resource.record);
-        record.end_run(seq, attempt_of(lease), entry.now);
+        record.detect_recovery(seq, attempt_of(lease), entry.now);
         match resource.paused(entry.now) {
             Some(view) if before.as_ref() != Some(&view) => {
                 entry.emit(resource, EventKind::Paused(view));
@@ -259,24 +263,23 @@ impl State {
         Ok(())
     }
 
-    /// Counts an overload. Returns true if nothing else follows, because the lease has bypassed the queue, or
-    /// the provider has recovered since.
+    /// Counts an overload. Returns true if it is exempt from pausing the resource and cutting the pace,
+    /// because the lease has bypassed the queue or the provider has recovered since.
     fn apply_overload(&mut self, now: LogTime, seq: LeaseSeq) -> Result<bool, InvariantViolation> {
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let record = changes.edit(lease.resource.key(), &mut resource.record);
         let sent_at = attempt_of(lease).sent_at;
-        let is_forgiven =
-            lease.outage == OutageRole::Bypassed || record.has_recovered_since(sent_at);
-        // A report after the end of its run must not begin another.
-        if !is_forgiven || record.run().is_some() {
+        let is_exempt = lease.outage == OutageRole::Bypassed || record.has_recovered_since(sent_at);
+        // An exempt report must not start a new detector.
+        if !is_exempt || record.outage_detector().is_some() {
             record.count_overload(seq, sent_at, now);
         }
-        if is_forgiven {
-            record.forgive_bypass(attempt_of(lease), now);
+        if is_exempt {
+            record.refund_bypass(attempt_of(lease), now);
             let progress = changes.edit(seq.key(), lease).progress.get_or_insert_default();
             progress.throttled = Some((now, None));
         }
-        Ok(is_forgiven)
+        Ok(is_exempt)
     }
 
     /// Applies a `throttled` report, which pauses the resource and may cut its pace.
@@ -296,9 +299,11 @@ impl State {
         let outcome = WorkOutcome::Throttled;
         entry.emit(resource, EventKind::Reported { lease: id, outcome, retry_after_ms });
 
-        if !feedback.overloaded && resource.run().is_some() {
+        if !feedback.overloaded && resource.outage_detector().is_some() {
             let record = changes.edit(lease.resource.key(), &mut resource.record);
-            record.run_mut().into_iter().for_each(|run| run.count_limit(now));
+            if let Some(detector) = record.outage_detector_mut() {
+                detector.count_rate_limit(now);
+            }
         }
 
         let max_pause_ms = resource.spec.feedback.max_pause_ms;
@@ -319,9 +324,12 @@ impl State {
         let signal = Signal { retry_after_ms, is_exhausted, is_contradicted };
         let verdict = record.count_rejection(attempt, signal, now);
         let (mut until, mut is_longer) = (now.after_ms(caps::REPEATED_REPORT_MS), false);
-        if matches!(verdict, Verdict::Pause | Verdict::Obey | Verdict::Rest | Verdict::React) {
+        if matches!(
+            verdict,
+            Verdict::Pause | Verdict::HonorDelay | Verdict::ProbePause | Verdict::React
+        ) {
             let pause = record.pause.get_or_insert_default();
-            if verdict == Verdict::Rest {
+            if verdict == Verdict::ProbePause {
                 pause.end_backoff();
             }
             is_longer = pause.throttle(feedback, max_pause_ms, now);
@@ -329,12 +337,12 @@ impl State {
         }
         match verdict {
             Verdict::React => record.react(attempt, signal, true, now),
-            Verdict::Rest => record.react(attempt, signal, false, now),
-            Verdict::EndRests => record.end_spacing(now),
+            Verdict::ProbePause => record.react(attempt, signal, false, now),
+            Verdict::EndProbePauses => record.end_spacing(now),
             Verdict::Restore(estimates) => record.restore(estimates, now),
             Verdict::Noise => record.replace_rejected(attempt, now),
             Verdict::Pause if level.tolerates_noise() => record.space_out(attempt.load, now),
-            Verdict::Ignore | Verdict::Obey | Verdict::Pause => {}
+            Verdict::Ignore | Verdict::HonorDelay | Verdict::Pause => {}
         }
         let lease = changes.edit(id.number().key(), lease);
         lease.progress.get_or_insert_default().throttled = Some((until, retry_after_ms));

@@ -85,7 +85,9 @@ impl State {
         id: ResourceId,
     ) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, changes, .. } = self.records.place_mut(seq, Some(id))?;
-        resource.live.queue.triers.iter_mut().for_each(|triers| triers.remove(lease.priority, seq));
+        if let Some(flagged) = &mut resource.live.queue.flagged {
+            flagged.remove(lease.priority, seq);
+        }
         changes
             .edit(seq.key(), lease)
             .edit_share(|share| share.avoided.push(resource.name.clone()));

@@ -303,7 +303,9 @@ impl State {
             lease.outage = OutageRole::Waits;
             record.pacer_mut().into_iter().for_each(|pacer| pacer.count_grant(entry.now));
         }
-        record.run_mut().into_iter().for_each(|run| run.count_grant(seq, entry.now));
+        if let Some(detector) = record.outage_detector_mut() {
+            detector.count_grant(seq, entry.now);
+        }
         // The client of a permit has been promised its TTL already.
         if level.bounds_carry_over() && !path.is_fast() {
             lease.ttl_ms = record.spec.lease.ttl_ms(Some(lease.ttl_ms));
@@ -426,7 +428,7 @@ impl State {
                 resource.live.deferred.remove(&seq);
                 let record = changes.edit(id.key(), &mut resource.record);
                 record.limits_mut().for_each(|mut limit| limit.free(&lease.load));
-                record.run_mut().map(|run| run.forget(seq));
+                record.outage_detector_mut().map(|detector| detector.remove_sample(seq));
                 Some(holding.fencing_token)
             }
             LeaseStage::Ended(_) => return Err(InvariantViolation::new("a lease ends twice")),

@@ -28,9 +28,9 @@ const PLATEAU_RISE: u64 = 80;
 const RISE_POWER: u32 = 5;
 /// The plateau of an unconfirmed estimate is the window divided by this number.
 const PLATEAU_MIN_DIVISOR: u64 = 15;
-/// That of a cut which may be useless is at most the window divided by this number.
+/// The plateau of a cut that may be useless is at most the window divided by this number.
 const PLATEAU_DOUBTFUL_DIVISOR: u64 = 3;
-/// A cut may be useless if the provider accepted less than this percentage of what it did at the last.
+/// A cut may be useless if the accepted units are below this percentage of those at the previous cut.
 const SUNK_PERCENT: u64 = 70;
 /// The longest plateau in windows, unless a rejection costs a long pause.
 const PLATEAU_MAX_WINDOWS: u64 = 5;
@@ -72,7 +72,7 @@ struct Cut {
     quota: u64,
     /// The units that the provider had accepted in the last window.
     accepted: u64,
-    /// The same at the last round in which it accepted anything.
+    /// The value of `accepted` at the last round in which the provider accepted anything.
     last_accepted: u64,
     /// The pace before the cut.
     replaced: u64,
@@ -299,7 +299,7 @@ impl Gate {
     /// Estimates the provider's quota from the units that it accepted in the last window.
     fn estimate_quota(&self, round: &Round, before: &Baseline, accepted: u64) -> u64 {
         let window_us = self.window_us();
-        // What was accepted in a short burst, before a short pause, says little about a window.
+        // A short burst before a short pause is a poor measure of a whole window.
         let span_us = (self.busy_us(round.at) + round.pause_us()).clamp(1, window_us);
         let measured = scale(accepted, window_us, span_us);
         // The average of the last window is too low if the pace has risen during it.
@@ -393,14 +393,14 @@ impl Gate {
     }
 
     /// Ends the plateau, because the evidence for it no longer applies.
-    pub fn doubt(&mut self, now: LogTime) {
+    pub fn end_plateau(&mut self, now: LogTime) {
         let plateau_us = self.window_us() / PLATEAU_MIN_DIVISOR;
         if let Some(Estimate { cut: Some(cut), .. }) = &mut self.estimate {
             *cut = Cut { confirmed_since: now, plateau_from: now, plateau_us, ..*cut };
         }
     }
 
-    /// Gives up a `limit` that binds although the provider has stopped stating it: it was wrong, or
+    /// Drops a `limit` that binds although the provider has stopped stating it: it was wrong, or
     /// is stated only in rejections. A metered limit keeps it as an estimate.
     fn drop_stale_limit(&mut self, cost: u64, now: LogTime) {
         let is_stale = self.cause() == Some(PaceCause::ProviderLimit)

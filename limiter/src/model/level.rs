@@ -65,7 +65,7 @@ pub const LEVEL_DELETE_USAGE: u32 = 7;
 /// Adds a price per request that needs no price for the load.
 pub const LEVEL_FEES: u32 = 7;
 /// Adds headers that outweigh rejections.
-pub const LEVEL_RESTS: u32 = 7;
+pub const LEVEL_PROBE_PAUSES: u32 = 7;
 /// Adds the record of removed regions.
 pub const LEVEL_REMOVALS: u32 = 8;
 /// Adds regional copies that return from a wrong clock.
@@ -178,7 +178,7 @@ rules! {
     counts_lost_reports since 7;
     /// A late report finds a row that was undated at the expiry, also on a later day.
     remembers_first_date since 7;
-    /// While the headers show free quota, only a limit that rests have shown cuts the pace.
+    /// While the headers show free quota, only a limit that probe pauses have shown cuts the pace.
     believes_headers since 7;
     /// A small template can create instances although the table is full.
     has_spare_instances since 8;

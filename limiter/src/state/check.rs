@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::caps;
+use crate::collections::flagged_waiters::FlaggedWaiters;
 use crate::collections::index;
-use crate::collections::triers::Triers;
 use crate::limit::Usage;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::outcome::LeaseState;
@@ -198,14 +198,14 @@ impl State {
             format!("{}: the deferred set does not match the leases", resource.name)
         })?;
 
-        let (queue, mut triers) = (&resource.live.queue, Triers::default());
+        let (queue, mut flagged) = (&resource.live.queue, FlaggedWaiters::default());
         let waiters =
             queue.kept_from(0, LeaseSeq::FIRST).filter_map(|seq| Some((seq, lease(seq)?)));
         for (seq, lease) in waiters.filter(|(_, lease)| lease.tries_in(&resource.name)) {
-            triers.insert(lease.priority, seq, index::hash(lease.lane().as_str()));
-            triers.set_skipped(lease.priority, seq, lease.client.presence == Presence::Skipped);
+            flagged.insert(lease.priority, seq, index::hash(lease.lane().as_str()));
+            flagged.set_skipped(lease.priority, seq, lease.client.presence == Presence::Skipped);
         }
-        ensure(queue.triers.as_deref().map_or(triers.len() == 0, |it| *it == triers), || {
+        ensure(queue.flagged.as_deref().map_or(flagged.len() == 0, |it| *it == flagged), || {
             format!("{}: the index of waiters with try_in_outage is wrong", resource.name)
         })?;
         for name in resource.spec.dimensions() {

@@ -300,7 +300,7 @@ impl Resource {
         }
         if lease.tries_in(&self.record.name) {
             let lane = index::hash(lease.lane().as_str());
-            queue.triers.get_or_insert_default().insert(lease.priority, seq, lane);
+            queue.flagged.get_or_insert_default().insert(lease.priority, seq, lane);
         }
         for (name, units) in lease.load_in(&self.record.spec).dimensions() {
             if self.record.spec.counts(name.as_str()) {

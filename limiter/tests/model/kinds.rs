@@ -136,7 +136,7 @@ pub const BILLING_KINDS: &[&str] = &[
     "dropped lease counted",
     "spend beyond the cap on debt",
     "row expired",
-    "hopeless",
+    "rejected early",
     "lane missing",
     "metadata missing",
     "pool without a tenant",

@@ -200,7 +200,7 @@ fn billing_agrees_with_the_model_under_lanes_and_paces() {
 #[test]
 fn early_rejection_agrees_with_the_outcome_of_waiting() {
     let check = |steps: &[Step], seed| adaptive::run(steps, with_twins(seed));
-    check_sequences(seeds(20), steps::fail_fast_steps, check, &adaptive::trial::KINDS);
+    check_sequences(seeds(20), steps::fail_fast_steps, check, &adaptive::early_rejection::KINDS);
 }
 
 /// Regression seeds for rare cases with lane reserves, which only longer runs have reached.

@@ -23,7 +23,7 @@ use crate::state::resource::{Resource, ResourceRecord, ResourceRef};
 impl ResourceRecord {
     /// The end of the pauses that neither a bypass nor the end of an outage can shorten.
     pub(crate) fn firm_pause_fit(&self) -> Fit {
-        let pause = self.pause.as_ref().filter(|_| self.run().is_some());
+        let pause = self.pause.as_ref().filter(|_| self.outage_detector().is_some());
         pause.map_or(self.pause_fit(), |pause| fit_after(pause.firm_until()))
     }
 
@@ -42,8 +42,8 @@ impl ResourceRecord {
 
 impl Resource {
     /// The first waiters with the flag, one for each priority and lane.
-    fn triers(&self) -> impl Iterator<Item = (u8, LeaseSeq)> {
-        self.live.queue.triers.iter().flat_map(|triers| triers.heads())
+    fn flagged_heads(&self) -> impl Iterator<Item = (u8, LeaseSeq)> {
+        self.live.queue.flagged.iter().flat_map(|flagged| flagged.heads())
     }
 }
 
@@ -62,7 +62,7 @@ impl State {
 
     /// The time from which a request may bypass the queue, apart from the waiters that may too.
     fn bypass_fit(&self, resource: ResourceRef<'_>, request: Request<'_>, from: LogTime) -> Fit {
-        let Some(run) = resource.run() else { return Fit::OnRelease };
+        let Some(detector) = resource.outage_detector() else { return Fit::OnRelease };
         let ceilings =
             self.lane(resource.id, request.lane).map(|lane| match resource.is_stale(lane) {
                 // The ceilings of a lane that has yet to follow a change are unknown.
@@ -74,7 +74,7 @@ impl State {
                 ),
             });
         let limits = resource.limits().map(|it| self.configured_fit(resource, &it, request, from));
-        limits.chain(ceilings).fold(run.opens().max(resource.firm_pause_fit()), Ord::max)
+        limits.chain(ceilings).fold(detector.next_bypass().max(resource.firm_pause_fit()), Ord::max)
     }
 
     /// Returns true if a new request may bypass the queue at once.
@@ -86,8 +86,8 @@ impl State {
         now: LogTime,
     ) -> bool {
         request.tries_in_outage
-            && resource.run().is_some()
-            && resource.triers().next().is_none_or(|(first, _)| request.priority < first)
+            && resource.outage_detector().is_some()
+            && resource.flagged_heads().next().is_none_or(|(first, _)| request.priority < first)
             && !self.has_healthier(&resource, members, None, now)
             && self.bypass_fit(resource, request, now).is_by(now)
     }
@@ -115,9 +115,9 @@ impl State {
         resource: ResourceRef<'a>,
         from: LogTime,
     ) -> impl Iterator<Item = (LeaseSeq, Fit)> {
-        let most = if resource.run().is_some() { caps::BYPASS_LANES_MAX } else { 0 };
+        let most = if resource.outage_detector().is_some() { caps::BYPASS_LANES_MAX } else { 0 };
         let mut may_pass_over = true;
-        resource.resource.triers().take(most).map_while(move |(_, seq)| {
+        resource.resource.flagged_heads().take(most).map_while(move |(_, seq)| {
             let lease = self.records.leases.get(seq).filter(|_| may_pass_over)?;
             may_pass_over = !resource.spec.lane(lease.lane()).max.is_empty();
             let load = lease.load_in(&resource.spec);

@@ -90,8 +90,8 @@ impl State {
         if !resource.is_bypassed_by(request) {
             return all;
         }
-        let triers = resource.live.queue.triers.as_ref().map_or(0, |triers| triers.len());
-        let count = triers.saturating_sub((request.seq != LeaseSeq::NEW).into()).min(all.count);
+        let flagged = resource.live.queue.flagged.as_ref().map_or(0, |flagged| flagged.len());
+        let count = flagged.saturating_sub((request.seq != LeaseSeq::NEW).into()).min(all.count);
         Sum { count, load: all.load / u128::from(all.count.max(1)) * u128::from(count) }
     }
 

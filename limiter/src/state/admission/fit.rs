@@ -193,7 +193,7 @@ impl State {
         }
         let rates = resource.limits().filter(|limit| limit.spec.rule.is_rate());
         let request = lease.request_with(seq, load);
-        let is_bypass = request.tries_in_outage && resource.run().is_some();
+        let is_bypass = request.tries_in_outage && resource.outage_detector().is_some();
         let limits = rates.map(|limit| match is_bypass {
             true => self.configured_fit(resource, &limit, request, from),
             false => self.limit_fit(resource, &limit, request, from),

@@ -11,7 +11,8 @@
 //!
 //! A request that fails step 2 or 3 waits, and passes them again whenever its resource advances.
 //! [`estimate`] tells it why, and for about how long. Two tests reject it instead: a [`budget`] is
-//! checked on arrival and again before the grant, and a wait may be [`hopeless`].
+//! checked on arrival and again before the grant, and [`early_rejection`] rejects a request that cannot
+//! be granted within its wait.
 //!
 //! # Invariants
 //!
@@ -23,9 +24,9 @@
 pub(crate) mod borrow;
 pub(crate) mod budget;
 pub(crate) mod bypass;
+pub(crate) mod early_rejection;
 pub(crate) mod estimate;
 pub(crate) mod fit;
-pub(crate) mod hopeless;
 pub(crate) mod terms;
 pub(crate) mod turn;
 mod uncounted;

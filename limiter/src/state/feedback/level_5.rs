@@ -11,7 +11,7 @@ const RECENT_REJECTIONS: u32 = 3;
 const KEPT_REJECTIONS: u32 = 5;
 /// This many rejections since the last reaction cause another, if their share is too high for chance.
 const STEADY_REJECTIONS: u64 = 12;
-/// That share is one in this number.
+/// The share is too high from one rejection for this many accepted requests.
 const STEADY_DIVISOR: u64 = 25;
 /// The successes for which one stray rejection counts as noise.
 const NOISE_PER_STRAY: u32 = 256;

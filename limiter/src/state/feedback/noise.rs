@@ -10,28 +10,29 @@
 //!
 //! # Invariants
 //!
-//! - The noise exceeds [`STRAY_SHARE`] only after a [trial](super::trial), and then stays near the
-//!   result of that trial. So a load that slowly outgrows the quota does not pass for noise.
+//! - The noise exceeds [`STRAY_SHARE`] only after a failed [evaluation](super::cut_evaluation) of cuts,
+//!   and then stays near the share that it measured. So a load that slowly outgrows the quota
+//!   does not pass for noise.
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::time::LogTime;
 
-/// The share that stands for all requests.
+/// The share that equals 100 %.
 const WHOLE: u64 = 10_000;
 /// The noise that every provider is assumed to have.
 const LEAST_SHARE: u64 = 10;
-/// The most noise that needs no trial.
+/// The highest noise that is assumed without an evaluation of cuts.
 const STRAY_SHARE: u64 = 300;
 /// A provider is closed if it clearly rejects more than this share.
 const CLOSED_SHARE: u64 = 7_500;
-/// The same for one that asks for long delays, which noise does only now and then.
+/// The lower threshold for a provider that asks for long delays, which noise rarely does.
 const CLOSED_FIRM_SHARE: u64 = 2_000;
-/// The fewest rejections that mean anything.
+/// The minimum number of recent rejections that shows noise.
 const REJECTIONS_MIN: u64 = 3;
 /// The distance of a streak from the noise, in hundredths of a standard deviation.
 const STREAK_DISTANCE: u64 = 300;
-/// Its rise for each doubling of the recent requests, which give chance more opportunities.
+/// The rise of that distance for each doubling of the recent requests, among which chance streaks get likelier.
 const DISTANCE_PER_DOUBLING: u64 = 40;
 /// The recent count is halved once it has this many requests, and covers this many milliseconds.
 const RECENT_REQUESTS: u64 = 512;
@@ -87,7 +88,7 @@ pub(super) struct Noise {
     /// The recent requests, without streaks.
     recent: Count,
     halved_at: LogTime,
-    /// The share that the last trial allows, or 0.
+    /// The share that the last failed evaluation allows, or 0.
     proven: u64,
     pub rejected_at: LogTime,
 }
@@ -115,11 +116,12 @@ impl Noise {
         self.proven > 0
     }
 
-    /// The share of rejections that is no streak. A trial has yet to show that strays are noise.
-    fn share(&self, is_on_trial: bool) -> u64 {
+    /// The share of rejections to expect from noise. While cuts are being evaluated, stray rejections do not
+    /// count as noise yet.
+    fn share(&self, is_evaluating_cuts: bool) -> u64 {
         // A streak at a real quota must not raise the noise while it builds up.
         let strays = self.recent.rejected.saturating_sub(2 * REJECTIONS_MIN);
-        let count = match (self.is_proven(), is_on_trial) {
+        let count = match (self.is_proven(), is_evaluating_cuts) {
             (true, _) => self.recent,
             (false, false) => Count { rejected: strays, ..self.recent },
             (false, true) => Count::default(),
@@ -127,7 +129,7 @@ impl Noise {
         count.share_at_most().clamp(LEAST_SHARE, self.proven.max(STRAY_SHARE))
     }
 
-    /// Returns true if the proven noise does not explain the rejections of a trial.
+    /// Returns true if the proven noise does not explain the rejections of an evaluation.
     pub fn is_below(&self, count: Count) -> bool {
         !self.is_proven() || count.exceeds(self.proven, STREAK_DISTANCE)
     }
@@ -155,7 +157,7 @@ impl Noise {
         self.spans.get_mut(nth).map(|older| older.count = older.count.plus(newer.count))
     }
 
-    /// Lets old requests fade. That waits for a success, by which time the rejections of a burst
+    /// Decays the counts of old requests. This is done on a success, by which time the rejections of a burst
     /// have arrived.
     pub fn count_success(&mut self, now: LogTime) {
         if self.recent.sent >= RECENT_REQUESTS && self.halved_at.after_ms(RECENT_MS) <= now {
@@ -177,14 +179,14 @@ impl Noise {
     pub fn count_rejection(
         &mut self,
         sent_at: LogTime,
-        is_on_trial: bool,
+        is_evaluating_cuts: bool,
         now: LogTime,
     ) -> Option<Count> {
         (self.recent.rejected, self.rejected_at) = (self.recent.rejected + 1, now);
         let nth = self.span_at(sent_at);
         self.spans.get_mut(nth)?.count.rejected += 1;
 
-        let share = self.share(is_on_trial);
+        let share = self.share(is_evaluating_cuts);
         let doublings =
             (2 * self.recent.sent / RECENT_REQUESTS).checked_ilog2().filter(|_| self.is_proven());
         let distance = STREAK_DISTANCE + u64::from(doublings.unwrap_or(0)) * DISTANCE_PER_DOUBLING;
@@ -226,12 +228,12 @@ impl Noise {
         self.recent.rejected = self.recent.rejected.saturating_sub(streak.rejected);
     }
 
-    /// Forgets the requests that a reaction has answered.
+    /// Discards the requests from before a reaction.
     pub fn end_streak(&mut self) {
         self.spans.clear();
     }
 
-    /// Accepts the result of a trial.
+    /// Sets the noise to the share that a failed evaluation has measured.
     pub fn prove(&mut self, count: Count) {
         (self.recent, self.proven) = (count, count.share_at_most());
         self.spans.clear();

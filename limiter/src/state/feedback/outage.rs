@@ -1,15 +1,15 @@
-//! Applies a [run](super::run) of overloads to its resource. If the run becomes an outage, its end lifts
-//! the pause and restores the paces.
+//! Applies the results of the [outage detector](super::outage_detector) to its resource. The end of an
+//! outage lifts the pause and restores the paces.
 //!
 //! The overload of a request that has bypassed the queue changes neither a pause nor a pace.
 
 use crate::model::ids::LeaseSeq;
 use crate::model::time::LogTime;
+use crate::state::feedback::outage_detector::OutageDetector;
 use crate::state::feedback::paces::Attempt;
-use crate::state::feedback::run::Run;
 use crate::state::resource::ResourceRecord;
 
-/// How likely a provider is to be down, least first.
+/// The health of a provider, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Health {
     Up,
@@ -18,36 +18,39 @@ pub(crate) enum Health {
 }
 
 impl ResourceRecord {
-    pub(crate) fn run(&self) -> Option<&Run> {
-        self.pause.as_ref()?.overloads.as_ref()?.run.as_ref()
+    pub(crate) fn outage_detector(&self) -> Option<&OutageDetector> {
+        self.pause.as_ref()?.overloads.as_ref()?.detector.as_ref()
     }
 
-    pub(crate) fn run_mut(&mut self) -> Option<&mut Run> {
-        self.pause.as_mut()?.overloads.as_mut()?.run.as_mut()
+    pub(crate) fn outage_detector_mut(&mut self) -> Option<&mut OutageDetector> {
+        self.pause.as_mut()?.overloads.as_mut()?.detector.as_mut()
     }
 
     pub(crate) fn health(&self) -> Health {
-        self.run()
+        self.outage_detector()
             .map_or(Health::Up, |it| if it.is_outage() { Health::Down } else { Health::Suspect })
     }
 
-    /// Returns true if a request should go elsewhere: there is an outage, and it needs no probe.
-    pub(crate) fn is_shunned(&self, now: LogTime) -> bool {
-        self.run().is_some_and(|run| run.is_certain(now) || run.is_probed())
+    /// Returns true if a pool should prefer another resource: this one has an outage, and needs no probe.
+    pub(crate) fn should_be_avoided(&self, now: LogTime) -> bool {
+        self.outage_detector()
+            .is_some_and(|detector| detector.is_certain(now) || detector.is_probed())
     }
 
     /// The milliseconds since the first overload of the present outage, if there is one.
     pub(crate) fn outage_ms(&self, now: LogTime) -> Option<u64> {
-        self.run().filter(|run| run.is_outage()).map(|run| now.since_us(run.began) / 1000)
+        self.outage_detector()
+            .filter(|detector| detector.is_outage())
+            .map(|detector| now.since_us(detector.began) / 1000)
     }
 
     /// Counts an overload, before it can cut a pace.
     pub(crate) fn count_overload(&mut self, seq: LeaseSeq, sent_at: LogTime, now: LogTime) {
-        if let Some(run) = self.run_mut() {
-            return run.count_overload(seq, sent_at, now);
+        if let Some(detector) = self.outage_detector_mut() {
+            return detector.count_overload(seq, sent_at, now);
         }
-        let run = Run::new(self.estimates(), now);
-        self.pause.get_or_insert_default().open_overloads().run = Some(run);
+        let detector = OutageDetector::new(self.estimates(), now);
+        self.pause.get_or_insert_default().open_overloads().detector = Some(detector);
     }
 
     /// Returns true if an outage has ended since a request was sent.
@@ -56,39 +59,40 @@ impl ResourceRecord {
         overloads.is_some_and(|overloads| sent_at < overloads.ended)
     }
 
-    /// Makes the present paces those that the end of an outage restores, except for some counters.
+    /// Saves the current paces for the end of an outage to restore, except those of the given counters.
     pub(crate) fn keep_cuts(&mut self, except: &[u32]) {
         let present = self.estimates().into_iter().filter(|(id, _)| !except.contains(id));
-        if let Some(run) = self.run_mut() {
-            run.estimates.retain(|(id, _)| except.contains(id));
-            run.estimates.extend(present);
+        if let Some(detector) = self.outage_detector_mut() {
+            detector.estimates.retain(|(id, _)| except.contains(id));
+            detector.estimates.extend(present);
         }
     }
 
-    /// Ends a run that a success disproves. If it was an outage, that undoes its pause and its cuts.
-    pub(crate) fn end_run(&mut self, seq: LeaseSeq, attempt: Attempt<'_>, now: LogTime) {
-        let Some(run) = self.run_mut() else { return };
-        if !run.forget(seq) && attempt.sent_at <= run.since {
-            // Under noise, a run can go on for long. Its cuts so far have not come from an outage.
-            if !run.is_outage() && attempt.sent_at > run.began {
+    /// Removes the detector if this success shows that the provider is up. After an outage, it also lifts
+    /// the pause and undoes the cuts.
+    pub(crate) fn detect_recovery(&mut self, seq: LeaseSeq, attempt: Attempt<'_>, now: LogTime) {
+        let Some(detector) = self.outage_detector_mut() else { return };
+        if !detector.remove_sample(seq) && attempt.sent_at <= detector.since {
+            // Under noise, a detector can last long. No outage has caused the cuts so far, so they stay.
+            if !detector.is_outage() && attempt.sent_at > detector.began {
                 self.keep_cuts(&[]);
             }
             return;
         }
         let Some(pause) = &mut self.pause else { return };
-        let run = pause.overloads.as_mut().and_then(|overloads| overloads.run.take());
-        let Some(run) = run.filter(Run::is_outage) else { return };
+        let detector = pause.overloads.as_mut().and_then(|overloads| overloads.detector.take());
+        let Some(detector) = detector.filter(OutageDetector::is_outage) else { return };
         pause.end_outage(now);
         let is_limited = now < pause.throttled_until;
-        self.restore(run.estimates, now);
+        self.restore(detector.estimates, now);
         self.end_spacing(now);
         if is_limited {
             self.space_out(attempt.load, now);
         }
     }
 
-    /// Returns the place of a rejected request in the pace, which it has bypassed.
-    pub(crate) fn forgive_bypass(&mut self, attempt: Attempt<'_>, now: LogTime) {
+    /// Refunds a rejected request to the pace that it has bypassed.
+    pub(crate) fn refund_bypass(&mut self, attempt: Attempt<'_>, now: LogTime) {
         self.reject_charges(attempt, now);
         self.replace_rejected(attempt, now);
     }

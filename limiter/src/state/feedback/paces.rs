@@ -10,11 +10,11 @@ use crate::model::event::EventKind;
 use crate::model::feedback::PaceCause;
 use crate::model::load::Load;
 use crate::model::time::LogTime;
+use crate::state::feedback::cut_evaluation::Estimates;
 use crate::state::feedback::pacer::{Pacer, Reaction, Signal, Verdict};
-use crate::state::feedback::trial::Estimates;
 use crate::state::resource::ResourceRecord;
 
-/// The leading bits of a pace whose change is worth an event.
+/// A change of the pace emits an event only if it affects this many leading bits.
 const ANNOUNCED_BITS: u32 = 4;
 
 /// A request that the provider has answered.
@@ -80,7 +80,7 @@ impl ResourceRecord {
             let signal = Signal { is_contradicted, ..signal };
             return pacer.count_rejection(signal, attempt.sent_at, is_probing, now);
         }
-        let verdict = if pacer.heeds_delay(signal) { Verdict::Pause } else { Verdict::Ignore };
+        let verdict = if pacer.honors_delay(signal) { Verdict::Pause } else { Verdict::Ignore };
         if let Some(last) = pacer.last.as_mut().filter(|last| attempt.sent_at > last.began) {
             last.round.accepted = last.round.accepted.map(|count| count.saturating_sub(charges));
             self.cut(attempt.load, now);
@@ -102,7 +102,7 @@ impl ResourceRecord {
         counters.filter_map(|it| Some((it.id, it.gate.as_ref()?.estimate()))).collect()
     }
 
-    /// Undoes the cuts of a trial.
+    /// Undoes the cuts that were made since these estimates were saved.
     pub(crate) fn restore(&mut self, estimates: Estimates, now: LogTime) {
         for (id, estimate) in estimates {
             let counter = self.counters.iter_mut().find(|counter| counter.id == id);
@@ -129,7 +129,7 @@ impl ResourceRecord {
         stated().next().is_some() && stated().all(|gate| gate.is_shown_free(now))
     }
 
-    /// Lets the waiting requests go at once again.
+    /// Stops spacing out the grants.
     pub(crate) fn end_spacing(&mut self, now: LogTime) {
         let gates = self.counters.iter_mut().filter_map(|counter| counter.gate.as_mut());
         gates.for_each(|gate| gate.end_spacing(now));
@@ -164,7 +164,7 @@ impl ResourceRecord {
         let round = Round {
             at: now,
             resumes_at,
-            has_delay: pacer.heeds_delay(signal),
+            has_delay: pacer.honors_delay(signal),
             accepted: pacer.last.is_some().then_some(pacer.accepted),
             rejected: pacer.rejected,
         };
@@ -197,7 +197,7 @@ impl ResourceRecord {
     fn cut(&mut self, load: &Load, now: LogTime) {
         let Some(last) = self.pacer().and_then(|pacer| pacer.last.clone()) else { return };
         let is_doubtful = self.pacer().is_some_and(Pacer::doubts_cuts);
-        let is_on_trial = self.pacer().is_some_and(Pacer::is_on_trial);
+        let is_evaluating_cuts = self.pacer().is_some_and(Pacer::is_evaluating_cuts);
         for limit in self.limits_mut() {
             let Some((_, before)) = last.cuts.iter().find(|(id, _)| *id == limit.counter.id) else {
                 continue;
@@ -207,7 +207,7 @@ impl ResourceRecord {
             let gate = limit.counter.gate.as_mut().filter(|gate| !gate.is_low_since(last.round.at));
             if let Some(gate) = gate {
                 gate.cut(&last.round, before, cost, now);
-                if is_doubtful || (is_on_trial && gate.has_sunk_since(before)) {
+                if is_doubtful || (is_evaluating_cuts && gate.has_sunk_since(before)) {
                     gate.shorten_plateau();
                 }
             }
@@ -225,21 +225,21 @@ impl ResourceRecord {
             Some(pacer) => pacer.count_success(is_probing, now),
             None => {}
         }
-        let doubted = self.take_changed_mix(now);
+        let misattributed = self.take_changed_mix(now);
         for limit in self.limits_mut() {
             let (id, cost) = (limit.counter.id, limit.cost(attempt.load));
             if let Some(gate) = limit.counter.gate.as_mut().filter(|it| is_proven || !it.is_open())
             {
-                if doubted.contains(&id) {
-                    gate.doubt(now);
+                if misattributed.contains(&id) {
+                    gate.end_plateau(now);
                 }
                 gate.raise(cost, now);
             }
         }
     }
 
-    /// Returns a limit that was cut, once, if another one has since fallen to half its share of
-    /// the load. That other limit may have been the provider's reason to reject.
+    /// Returns the limits that were cut, if another limit has since fallen to half its share of the
+    /// load. That other limit may have caused the rejections. Later calls return nothing.
     fn take_changed_mix(&mut self, now: LogTime) -> Vec<u32> {
         let Some(last) = self.pacer().and_then(|pacer| pacer.last.as_ref()) else {
             return Vec::new();
@@ -254,12 +254,12 @@ impl ResourceRecord {
                 .any(|(then, now)| now.saturating_mul(cut_then) < then.saturating_mul(cut_now) / 2)
         };
         let cut = last.mix.iter().filter(|(id, _)| last.cuts.iter().any(|(cut, _)| cut == id));
-        let doubted = cut.filter(|cut| then_and_now(cut).is_some_and(has_outgrown_another));
-        let doubted: Vec<_> = doubted.map(|(id, _)| *id).collect();
+        let misattributed = cut.filter(|cut| then_and_now(cut).is_some_and(has_outgrown_another));
+        let misattributed: Vec<_> = misattributed.map(|(id, _)| *id).collect();
 
         let last = self.pacer_mut().and_then(|pacer| pacer.last.as_mut());
-        last.into_iter().filter(|_| !doubted.is_empty()).for_each(|last| last.mix.clear());
-        doubted
+        last.into_iter().filter(|_| !misattributed.is_empty()).for_each(|last| last.mix.clear());
+        misattributed
     }
 
     /// Forgets the pace and the debits from observations.

@@ -9,8 +9,8 @@ use crate::model::feedback::{Feedback, PauseCause, PauseView};
 use crate::model::level::{LEVEL_EDITS, LEVEL_PACE};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
+use crate::state::feedback::outage_detector::OutageDetector;
 use crate::state::feedback::pacer::Pacer;
-use crate::state::feedback::run::Run;
 
 /// The end of a pause that lasts until a resume.
 pub(crate) const INDEFINITE: LogTime = LogTime(u64::MAX);
@@ -39,7 +39,7 @@ stored!(PauseState: [] backoff_ms [throttled_until, manual_until, reason, is_act
 pub(crate) struct Overloads {
     /// The part of the throttled pause that other rejections have caused.
     pub limited: Backoff,
-    pub run: Option<Run>,
+    pub detector: Option<OutageDetector>,
     /// The end of the last outage. The overloads of earlier requests are outdated.
     pub ended: LogTime,
 }
@@ -65,8 +65,9 @@ impl PauseState {
     /// The state of the overloads, which the first of them creates.
     pub fn open_overloads(&mut self) -> &mut Overloads {
         let limited = self.limited();
-        self.overloads
-            .get_or_insert_with(|| Box::new(Overloads { limited, run: None, ended: LogTime(0) }))
+        self.overloads.get_or_insert_with(|| {
+            Box::new(Overloads { limited, detector: None, ended: LogTime(0) })
+        })
     }
 
     /// The pause in effect at `now`, if any.
@@ -74,7 +75,7 @@ impl PauseState {
         self.view_until(self.until(), now)
     }
 
-    /// The same for a part of the pause, which includes the manual one.
+    /// Like [`Self::view`], for the part of the pause that ends at `until`. It includes the manual pause.
     pub fn view_until(&self, until: LogTime, now: LogTime) -> Option<PauseView> {
         let is_manual = now < self.manual_until;
         (now < until).then(|| PauseView {

@@ -9,7 +9,7 @@
 //!   cover.rs  no limit blocks a request without a reason, or for long after any feedback
 //!   bound.rs  a reference model of a rate limit, which floor.rs and cover.rs share
 //! ```
-//! `tenants.rs` checks budgets in such a run, and `trial.rs` early rejection.
+//! `tenants.rs` checks budgets in such a run, and `early_rejection.rs` early rejection.
 //!
 //! Every command and every due time gets its own log entry. The definition and the pace that are
 //! read after an entry are therefore the ones under which its grants were made.
@@ -17,9 +17,9 @@
 mod books;
 mod bound;
 mod cover;
+pub mod early_rejection;
 mod floor;
 pub mod tenants;
-pub mod trial;
 
 use std::collections::BTreeMap;
 
@@ -245,7 +245,7 @@ impl Run {
             (
                 None,
                 core::Command::Acquire(acquire) | core::Command::Call(core::Call { acquire, .. }),
-            ) => trial::check(&self.state, acquire, &applied.events)?,
+            ) => early_rejection::check(&self.state, acquire, &applied.events)?,
             _ => Vec::new(),
         };
         covered_cases.into_iter().for_each(|kind| *self.tally.entry(kind).or_default() += 1);

@@ -61,11 +61,11 @@ impl Model {
             return Ok(true);
         }
 
-        let is_hopeless = self.is_hopeless(id, acquire);
-        self.covered_cases.extend(is_hopeless.then_some("hopeless"));
+        let cannot_meet_deadline = self.cannot_meet_deadline(id, acquire);
+        self.covered_cases.extend(cannot_meet_deadline.then_some("rejected early"));
         let (spec, waiters) = (&self.resources[id].spec, self.waiters_where(id, |_| true));
         let in_lane = waiters.iter().filter(|id| self.leases[**id].acquire.lane == acquire.lane);
-        let waits = acquire.wait_ms.min(spec.max_wait_ms) > 0 && !is_hopeless;
+        let waits = acquire.wait_ms.min(spec.max_wait_ms) > 0 && !cannot_meet_deadline;
         if !waits && self.is_paused(id) {
             Err(Response::Paused)
         } else if !waits {

@@ -145,7 +145,7 @@ fn a_lease_corrects_a_renamed_budget_by_at_most_its_charge() {
 }
 
 #[test]
-fn a_long_wait_is_hopeless_only_within_a_maximum_that_applies_to_it() {
+fn a_long_wait_is_rejected_early_only_within_a_maximum_that_applies_to_it() {
     // The limit resets in a day. The longest wait is ten minutes, if it applies.
     for (wait_ms, breaches) in [(2 * DAY_MS, 1), (core_caps::DURATION_MS_MAX, 0)] {
         let mut group = Group::new();

@@ -14,7 +14,7 @@ use crate::run::{ensure, rebuilt};
 
 /// The cases that a long run must cover. A *hopeless* request is one that was rejected early.
 pub const KINDS: [&str; 11] = [
-    "hopeless",
+    "rejected early",
     "hopeless in a pause",
     "hopeless under a ceiling",
     "hopeless under a pace",
@@ -27,7 +27,7 @@ pub const KINDS: [&str; 11] = [
     "queued and blocked for another reason",
 ];
 
-/// A way to refund the held leases. The trial tries each, because no single way always refunds the
+/// A way to refund the held leases. The replay tries each, because no single way always refunds the
 /// most: only a lapse refunds the cost `one`, and only a release refunds the drained units of an
 /// overdraft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,7 @@ enum Refund {
 }
 
 /// A copy of the state in which one request waits for one resource.
-struct Trial<'a> {
+struct Replay<'a> {
     state: State,
     index: u64,
     resource: &'a ResourceName,
@@ -99,7 +99,7 @@ fn check_rejected(
     let mut blocked = Blocked::default();
     // Without held leases, the three ways to refund are the same, so one is enough.
     for refund in refunds.into_iter().take(if usage.held > 0 { 3 } else { 1 }) {
-        blocked = match Trial::new(state, name)?.wait(acquire, wait_ms, refund) {
+        blocked = match Replay::new(state, name)?.wait(acquire, wait_ms, refund) {
             Ok(None) => {
                 return Err(format!("{name} rejected early, but waiting succeeds with {refund:?}"));
             }
@@ -116,7 +116,7 @@ fn check_rejected(
     }
     let violated = || blocked.violated.iter().flatten().map(|limit| &spec.limits[limit]);
     let kinds = [
-        ("hopeless", true),
+        ("rejected early", true),
         ("hopeless in a pause", blocked.pause.is_some()),
         ("hopeless under a ceiling", !blocked.ceilings.is_empty()),
         ("hopeless under a pace", usage.limits.iter().any(|limit| limit.pace.is_some())),
@@ -142,13 +142,13 @@ fn check_queued(
         return Ok(None);
     }
     // A request that fits at the very end of its wait may be queued, although it then times out.
-    let mut trial = Trial::new(state, name)?;
+    let mut replay = Replay::new(state, name)?;
     let blocked =
-        trial.wait(acquire, wait_ms + 1, Refund::Lapse).map_err(|error| error.to_string())?;
+        replay.wait(acquire, wait_ms + 1, Refund::Lapse).map_err(|error| error.to_string())?;
     let Some(blocked) = blocked else { return Ok(Some("queued and granted")) };
 
     let spec = state.resource(name).unwrap().spec;
-    let usage = trial.state.usage(name, trial.state.now()).unwrap();
+    let usage = replay.state.usage(name, replay.state.now()).unwrap();
     let is_rate = |limit: &LimitName| spec.limits[limit].rule.is_rate();
     // Look for a configured rate that still blocks the request. With lane reserves or a pace, a
     // limit can block for other reasons, so it counts only if the request exceeds its quota.
@@ -169,20 +169,20 @@ fn check_queued(
     Ok(Some("queued and blocked for another reason"))
 }
 
-impl<'a> Trial<'a> {
+impl<'a> Replay<'a> {
     /// Copies the state, empties the queue, returns the blocks and turns `fail_fast` off.
     fn new(state: &State, resource: &'a ResourceName) -> Result<Self, String> {
         // The log index starts far above any index of the original run.
-        let mut trial = Self { state: rebuilt(state)?, index: 1 << 40, resource };
+        let mut replay = Self { state: rebuilt(state)?, index: 1 << 40, resource };
         let waiting = state.waiting(resource, None, 1_000, state.now()).unwrap();
         if !waiting.is_empty() {
             let leases = waiting.iter().map(|lease| lease.id).collect();
-            trial.apply(Command::Cancel(core::Cancel { leases })).unwrap();
+            replay.apply(Command::Cancel(core::Cancel { leases })).unwrap();
         }
         for block in state.blocks_of(resource) {
             let mut sync = core::SyncBlocks::new(core::HolderId { node: block.node, process: 1 });
             sync.closes.push(core::CloseBlock { block: block.id, granted: block.settled });
-            trial.apply(Command::SyncBlocks(sync)).unwrap();
+            replay.apply(Command::SyncBlocks(sync)).unwrap();
         }
 
         let queue = core::QueuePatch { max_wait_ms: Patch::Set(60_000), ..Default::default() };
@@ -192,8 +192,8 @@ impl<'a> Trial<'a> {
             state.resource(resource).unwrap().template.unwrap_or(resource.clone()),
             core::ResourcePatch { queue, fail_fast, ..Default::default() },
         );
-        trial.apply(Command::PatchResource(patch)).unwrap();
-        Ok(trial)
+        replay.apply(Command::PatchResource(patch)).unwrap();
+        Ok(replay)
     }
 
     fn apply(&mut self, command: Command) -> core::Outcome {
@@ -216,7 +216,7 @@ impl<'a> Trial<'a> {
         let last = self.state.now().after_us(wait_ms * 1000 - 1);
         let held = self.state.held(self.resource, None, 1_000, self.state.now()).unwrap();
         let acquire = Acquire {
-            request: core::RequestId::new("trial").unwrap(),
+            request: core::RequestId::new("replay").unwrap(),
             resource: self.resource.clone(),
             wait_ms: core::WaitMs::new(wait_ms).unwrap(),
             alternatives: Default::default(),

@@ -1,9 +1,10 @@
-//! A cut must earn its place: if slowing down does not end the rejections, they are noise.
+//! Evaluates whether cutting the pace has ended the rejections. If it has not, no quota caused them, and
+//! the cuts are undone.
 //!
 //! A quota accepts the same rate however much is sent. For example, workers send 150 requests a minute,
-//! and the provider accepts 120 of them. If 120 is its quota, a cut to 110 ends the rejections. If
-//! it goes on rejecting single requests there, they are *unexplained*. After a few of those the trial
-//! undoes its cuts, and its share of rejections becomes the [noise](super::noise).
+//! and the provider accepts 120 of them. If 120 is its quota, a cut to 110 ends the rejections. If the
+//! provider still rejects single requests at 110, those rejections are *unexplained*. After a few of them
+//! the evaluation fails: the pace is restored, and the share of rejections becomes the [noise](super::noise).
 //!
 //! A rejection counts only after two accepted requests. A full window and an outage also reject at any
 //! rate, and an empty bucket accepts one request now and then.
@@ -15,7 +16,7 @@ use crate::model::numbers::scale;
 use crate::model::time::LogTime;
 use crate::state::feedback::noise::Count;
 
-/// The unexplained rejections that show the cuts to be useless. Half as many cast doubt on them.
+/// The number of unexplained rejections that shows the cuts to be useless. Half as many make them doubtful.
 const UNEXPLAINED_MAX: u64 = 4;
 /// A cut has worked once this many requests have passed without a rejection, apart from noise.
 const CALM_REQUESTS: u64 = 200;
@@ -28,26 +29,26 @@ pub(crate) type Estimates = Vec<(u32, Option<Estimate>)>;
 
 /// A series of cuts, none of which has ended the rejections yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Trial {
+pub(super) struct CutEvaluation {
     /// The state before the first cut.
     pub estimates: Estimates,
     /// The unexplained rejections, and the accepted requests that led up to them.
     pub unexplained: Count,
     /// True once a streak has followed a cut, although most requests succeeded.
     pub has_relapsed: bool,
-    /// The requests that had been accepted in the present round by its last rejection.
+    /// The number of requests accepted in the current round, up to its last rejection.
     counted: u64,
     /// The highest rate that the provider accepted between two reactions, per hour.
     best: u64,
 }
 
-impl Trial {
+impl CutEvaluation {
     pub fn new(estimates: Estimates) -> Self {
         Self { estimates, ..Self::default() }
     }
 
     /// Returns true if the last cut has worked, given the requests that were accepted since.
-    pub fn is_passed(&self, accepted: u64, is_noisy: bool) -> bool {
+    pub fn has_passed(&self, accepted: u64, is_noisy: bool) -> bool {
         accepted >= CALM_REQUESTS + if is_noisy { 0 } else { self.counted }
     }
 

@@ -1,4 +1,4 @@
-//! Early rejection (`fail_fast`) of a *hopeless* request: one that cannot be granted before its
+//! Early rejection (`fail_fast`) of a request that cannot be granted before its
 //! wait ends.
 
 use super::Model;
@@ -8,7 +8,7 @@ use crate::steps::{Acquire, Kind};
 impl Model {
     /// Returns true if the resource has `fail_fast`, and the request cannot be granted before its
     /// wait ends, even if every outstanding charge is refunded.
-    pub(super) fn is_hopeless(&self, id: usize, acquire: &Acquire) -> bool {
+    pub(super) fn cannot_meet_deadline(&self, id: usize, acquire: &Acquire) -> bool {
         let resource = &self.resources[id];
         if !resource.spec.fail_fast || acquire.wait_ms.min(resource.spec.max_wait_ms) == 0 {
             return false;
@@ -38,7 +38,7 @@ impl Model {
                 && needed > 0
                 && used + needed > capacity + refunds
         });
-        // A pause that ends after the deadline is hopeless too. An indefinite pause (`u64::MAX`) is
+        // A pause that ends after the deadline causes an early rejection too. An indefinite pause (`u64::MAX`) is
         // not.
         stays_full || (deadline + 1..u64::MAX).contains(&resource.pause.until())
     }

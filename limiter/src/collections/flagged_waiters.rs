@@ -1,7 +1,7 @@
-//! The waiters of a resource that have `try_in_outage`, in the order in which they bypass its queue.
+//! The waiters of a resource that have the flag `try_in_outage`, in the order in which they bypass its queue.
 //!
-//! Within a priority, the lane with the fewest of them goes first, so that a chat need not wait while a
-//! batch fails. That order follows from the waiters alone, and leaves no debt behind.
+//! Within a priority, the lane with the fewest flagged waiters goes first, so that a chat need not wait
+//! while a batch fails. The order depends only on the current waiters, and not on earlier grants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,16 +12,16 @@ type Group = (u8, u64);
 
 /// An index with O(log n) operations.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Triers {
-    /// The lane of each, including the skipped ones.
+pub(crate) struct FlaggedWaiters {
+    /// The lane of each waiter, including skipped waiters.
     lanes: BTreeMap<LeaseSeq, u64>,
-    /// Those that are not skipped.
+    /// The waiters that are not skipped.
     groups: BTreeMap<Group, BTreeSet<LeaseSeq>>,
     /// The priority, the size and the first waiter of each group.
     heads: BTreeSet<(u8, usize, LeaseSeq)>,
 }
 
-impl Triers {
+impl FlaggedWaiters {
     pub fn insert(&mut self, priority: u8, seq: LeaseSeq, lane: u64) {
         self.lanes.insert(seq, lane);
         self.set_skipped(priority, seq, false);

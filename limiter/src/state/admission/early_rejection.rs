@@ -1,12 +1,12 @@
 //! Early rejection: finds the waits that cannot succeed unless an operator acts.
 //!
 //! Suppose that a daily quota of 10,000 has 4,000 left, and resets in five hours. A load of 5,000
-//! that may wait ten minutes is hopeless. It is not if a held lease has reserved 1,000 or more of the
-//! quota, because its release may refund that.
+//! that may wait ten minutes is rejected at once. It is queued instead if a held lease has reserved
+//! 1,000 or more of the quota, because its release may refund that.
 //!
-//! The test assumes the best case: no one ahead, the full quota, every refund, and the end of an outage. It therefore
-//! lets some requests wait in vain. The costs of the held leases are kept as sums, so that the test
-//! takes O(limits).
+//! The test assumes the best case: no one ahead, the full quota, every refund, and the end of an outage.
+//! Some requests therefore still wait and time out. The costs of the held leases are kept as sums, so
+//! that the test takes O(limits).
 
 use crate::collections::live::HeldCosts;
 use crate::limit::{Fit, Limit};
@@ -21,7 +21,7 @@ use crate::state::violation::InvariantViolation;
 
 impl State {
     /// Returns true if a new request cannot be granted by the deadline.
-    pub(crate) fn is_hopeless(
+    pub(crate) fn cannot_meet_deadline(
         &self,
         resource: ResourceRef<'_>,
         request: Request<'_>,
@@ -33,7 +33,7 @@ impl State {
         let held = |lane, limit: &Limit<'_>| {
             resource.live.costs.as_ref().map_or(0, |costs| costs.get(&lane, limit.counter.id))
         };
-        let may_bypass = request.tries_in_outage && resource.run().is_some();
+        let may_bypass = request.tries_in_outage && resource.outage_detector().is_some();
         let may_fit = |limit: &Limit<'_>, refundable| {
             let needed = limit.needed(request.load, self.level());
             limit.may_fit_by(needed, refundable, may_bypass, deadline)
