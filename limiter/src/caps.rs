@@ -10,7 +10,7 @@ pub const LIMITS_PER_RESOURCE_MAX: usize = 16;
 pub const DIMENSIONS_PER_LOAD_MAX: usize = 16;
 /// Characters of a resource name.
 pub const RESOURCE_NAME_LEN_MAX: usize = 256;
-/// The same in a group of feature level 1.
+/// Characters of a resource name at feature level 1.
 pub const RESOURCE_NAME_LEN_LEVEL_1: usize = 128;
 /// Characters of the name of a limit or dimension.
 pub const LIMIT_NAME_LEN_MAX: usize = 32;
@@ -73,7 +73,7 @@ pub const DUE_WORK_PER_ENTRY_MAX: usize = 1_000;
 pub const TICK_PATIENCE_US: u64 = 20_000;
 /// The longest gap between entries while a lease, a pause or the usage of a short window runs out.
 pub const CLOCK_INTERVAL_US: u64 = 5_000_000;
-/// The same for a longer window or an idle instance, which can take weeks to run out.
+/// The longest gap between entries for a longer window or an idle instance, which can take weeks to run out.
 pub const CLOCK_INTERVAL_LONG_US: u64 = 60_000_000;
 /// The longest window that counts as short for these two, in milliseconds.
 pub const SHORT_WINDOW_MS_MAX: u64 = 60 * 60 * 1000;
@@ -88,7 +88,7 @@ pub const WORK_PER_ENTRY_MAX: usize = 2_000;
 pub const LEFT_OVER_SHARED_MAX: usize = 8;
 /// Level 1: maximum records that one entry evicts, in addition to one per event.
 pub const FORGOTTEN_PER_ENTRY_MAX: usize = 64;
-/// The same from level 2, including records that only lose their metadata.
+/// From level 2: maximum records that one entry evicts, including those that only lose their metadata.
 pub const FORGOTTEN_PER_ENTRY_MORE: usize = 1_000;
 /// Approximate bytes of an ended lease, excluding its strings.
 pub const REMEMBERED_LEASE_BYTES: u64 = 128;
@@ -146,7 +146,7 @@ pub const LANE_AMOUNTS_MAX: usize = 512;
 pub const LANE_WEIGHT_MAX: u64 = 1_000;
 /// Lanes of one resource that are in use at once. Configured lanes are admitted beyond it.
 pub const LANES_PER_RESOURCE_MAX: usize = 200_000;
-/// The same for all resources of a group.
+/// Lanes of all resources of a group that are in use at once.
 pub const LANES_MAX: usize = 2_000_000;
 /// Resources with at least this many lanes are indexed, so that the fullest is quick to find.
 pub const LANES_CROWDED: usize = LANES_PER_RESOURCE_MAX / 100;

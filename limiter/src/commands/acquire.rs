@@ -96,7 +96,7 @@ impl State {
                     wait_ms = wait_ms.max(terms.wait_ms);
                     *refusal
                 }
-                // Another member would serve the request at someone else's cost, or at nobody's.
+                // Another member would serve the request at the cost of another budget, or of none.
                 Err(refusal) if refusal.lacks_tenant() => {
                     return Err(self.refuse(entry, id, acquire, refusal)?);
                 }

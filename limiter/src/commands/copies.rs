@@ -30,7 +30,7 @@ impl State {
             }
         }
         self.load_views(entry, views)?;
-        // Only a connected region evicts, so that the floor cannot pass a replica that is cut off.
+        // Only a connected region evicts, so that the floor cannot pass a partitioned replica.
         if confirmation.is_some() {
             self.evict_copies(entry)?;
         }

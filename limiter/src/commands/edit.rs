@@ -13,10 +13,10 @@ use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::spec::ResourceSpec;
 use crate::state::calendar::Periods;
 use crate::state::resource::Role;
-use crate::state::review::{Reach, Review, Successor};
+use crate::state::review::{AffectedNames, EditedTemplate, Review};
 use crate::state::store::records::RecordKey;
 use crate::state::templates::TemplateChange;
-use crate::state::templates::{Edits, Own, Succession};
+use crate::state::templates::{Edits, FollowerChange, OwnFields};
 use crate::state::{Entry, State};
 
 impl State {
@@ -40,11 +40,11 @@ impl State {
         }
         self.finish_review(&mut review, edit.attempt.reviewed)?;
 
-        let Review { result, creates, own, reach, .. } = review;
+        let Review { result, creates, own, affected, .. } = review;
         let Some(result) = result else {
-            return self.delete_reviewed(entry, found.ok_or(Refusal::ResourceNotFound)?, reach);
+            return self.delete_reviewed(entry, found.ok_or(Refusal::ResourceNotFound)?, affected);
         };
-        let (periods, version) = (self.periods_before(reach.as_ref()), self.highest_version());
+        let (periods, version) = (self.periods_before(affected.as_ref()), self.highest_version());
         let id = match found {
             Some(id) => id,
             None => {
@@ -57,8 +57,9 @@ impl State {
                 self.detach_from_template(id)?;
             }
             let edited = self.count_edit(version.max(result.version)).last;
-            self.redefine(entry, id, Own { edited, ..own }, result.spec, result.version)?;
-            reach.map_or(Ok(()), |reach| self.publish_edit(entry, id, &reach, &periods))?;
+            self.redefine(entry, id, OwnFields { edited, ..own }, result.spec, result.version)?;
+            affected
+                .map_or(Ok(()), |affected| self.publish_edit(entry, id, &affected, &periods))?;
         }
         if creates {
             self.raise_fencing_token(edit.attempt.fencing_token);
@@ -75,31 +76,32 @@ impl State {
         &mut self,
         entry: &mut Entry,
         id: ResourceId,
-        reach: Option<Reach>,
+        affected: Option<AffectedNames>,
     ) -> Outcome {
-        let (periods, record) = (self.periods_before(reach.as_ref()), self.records.resource(id)?);
+        let (periods, record) =
+            (self.periods_before(affected.as_ref()), self.records.resource(id)?);
         if record.instance().is_none() {
             let version = record.version;
             let has_relatives =
-                reach.is_some() || self.template_for(record.name.as_str()).is_some();
+                affected.is_some() || self.template_for(record.name.as_str()).is_some();
             let edits = self.count_edit(self.highest_version());
             edits.deleted_version = edits.deleted_version.max(version);
             if has_relatives {
                 edits.last_delete = edits.last;
             }
         }
-        let before = reach.as_ref().map(|reach| self.full_definition(&reach.template));
+        let before = affected.as_ref().map(|affected| self.full_definition(&affected.template));
         let record = self.records.resource(id)?;
         let (template, pattern) = (record.name.clone(), record.pattern().cloned());
         let heir = pattern.as_ref().and_then(|pattern| self.heir_of(pattern)?.as_above());
 
         // The sweep that the deletion starts must find these changes.
-        if let Some(reach) = &reach {
-            self.redefine_nested(entry, reach)?;
+        if let Some(affected) = &affected {
+            self.redefine_nested(entry, affected)?;
             let version = self.take_version();
-            let succession = Succession { pattern, before, is_deleted: true, heir };
-            self.publish_succession(entry, &template, succession, version, &periods);
-            self.publish_successors(entry, reach, version, &periods);
+            let follower_change = FollowerChange { pattern, before, is_deleted: true, heir };
+            self.publish_follower_change(entry, &template, follower_change, version, &periods);
+            self.publish_templates(entry, affected, version, &periods);
         }
         self.set_own(id, None)?;
         self.delete_resolved(entry, id, periods)?;
@@ -121,10 +123,10 @@ impl State {
     }
 
     /// The periods that the instances and followers under the edited templates count now.
-    fn periods_before(&self, reach: Option<&Reach>) -> Periods {
-        let Some(reach) = reach else { return Periods::new() };
-        let named = self.template_named(&reach.template).map(|it| self.periods_of(&it.spec));
-        let above = reach.successors.get(&reach.template).and_then(|it| it.own.above.as_ref());
+    fn periods_before(&self, affected: Option<&AffectedNames>) -> Periods {
+        let Some(affected) = affected else { return Periods::new() };
+        let named = self.template_named(&affected.template).map(|it| self.periods_of(&it.spec));
+        let above = affected.templates.get(&affected.template).and_then(|it| it.own.above.as_ref());
         let above = above.and_then(|(name, _)| self.template_named(name));
         named.or(above.map(|it| self.periods_of(&it.spec))).unwrap_or_default()
     }
@@ -133,21 +135,27 @@ impl State {
         &mut self,
         entry: &mut Entry,
         id: ResourceId,
-        own: Own,
+        own: OwnFields,
         spec: Arc<ResourceSpec>,
         version: u64,
     ) -> Result<(), Refusal> {
         let spec = self.specs.share(spec);
-        self.set_own(id, Some(Own { followed: self.records.meta.template_changes, ..own }))?;
+        self.set_own(id, Some(OwnFields { followed: self.records.meta.template_changes, ..own }))?;
         self.with_resource(entry, id, Legacy::Skips, |state, entry| {
             Ok(state.replace_spec(entry, id, spec, Some(version))?)
         })
     }
 
-    /// Updates the templates under an edited one, and has their instances follow.
-    fn redefine_nested(&mut self, entry: &mut Entry, reach: &Reach) -> Result<(), Refusal> {
-        for (name, next) in reach.successors.iter().filter(|(name, _)| **name != reach.template) {
-            let Successor { own, spec, .. } = next;
+    /// Updates the templates nested in an edited one, and records the changes for their instances.
+    fn redefine_nested(
+        &mut self,
+        entry: &mut Entry,
+        affected: &AffectedNames,
+    ) -> Result<(), Refusal> {
+        for (name, next) in
+            affected.templates.iter().filter(|(name, _)| **name != affected.template)
+        {
+            let EditedTemplate { own, spec, .. } = next;
             let id = self.find_resource(name).ok_or(Refusal::ResourceNotFound)?;
             let record = self.records.resource(id)?;
             if record.spec == *spec && record.definition() == own.definition {
@@ -161,48 +169,48 @@ impl State {
         Ok(())
     }
 
-    /// Has everything under a template follow its put or patch.
+    /// Propagates the put or patch of a template to all names under it.
     fn publish_edit(
         &mut self,
         entry: &mut Entry,
         id: ResourceId,
-        reach: &Reach,
+        affected: &AffectedNames,
         periods: &Periods,
     ) -> Result<(), Refusal> {
         self.record_template_change(entry, id, periods.clone())?;
-        self.redefine_nested(entry, reach)?;
-        if reach.successors.keys().any(|name| self.range_of_followers(name).is_some()) {
+        self.redefine_nested(entry, affected)?;
+        if affected.templates.keys().any(|name| self.range_of_followers(name).is_some()) {
             let version = self.take_version();
-            self.publish_successors(entry, reach, version, periods);
+            self.publish_templates(entry, affected, version, periods);
         }
         entry.work_left = self.sweep_templates(entry, entry.work_left);
         Ok(())
     }
 
-    fn publish_successors(
+    fn publish_templates(
         &mut self,
         entry: &Entry,
-        reach: &Reach,
+        affected: &AffectedNames,
         version: u64,
         periods: &Periods,
     ) {
         let changed =
-            reach.successors.iter().filter(|(_, it)| it.before.as_ref() != Some(&it.after));
-        for (name, Successor { before, spec, .. }) in changed {
+            affected.templates.iter().filter(|(_, it)| it.before.as_ref() != Some(&it.after));
+        for (name, EditedTemplate { before, spec, .. }) in changed {
             let pattern = self.template_named(name).and_then(|it| it.pattern().cloned());
-            let succession =
-                Succession { pattern, before: before.clone(), is_deleted: false, heir: None };
+            let follower_change =
+                FollowerChange { pattern, before: before.clone(), is_deleted: false, heir: None };
             let periods = periods.clone().into_iter().chain(self.periods_of(spec)).collect();
-            self.publish_succession(entry, name, succession, version, &periods);
+            self.publish_follower_change(entry, name, follower_change, version, &periods);
         }
     }
 
     /// Records a change for the followers of a template, if it may have any.
-    fn publish_succession(
+    fn publish_follower_change(
         &mut self,
         entry: &Entry,
         template: &ResourceName,
-        succession: Succession,
+        follower_change: FollowerChange,
         version: u64,
         periods: &Periods,
     ) {
@@ -218,7 +226,7 @@ impl State {
             sweeps_all: false,
             swept: None,
             heir: None,
-            succession: Some(Box::new(succession)),
+            follower_change: Some(Box::new(follower_change)),
         });
     }
 

@@ -64,7 +64,7 @@ impl State {
             sweeps_all: false,
             swept: None,
             heir: heir.and_then(|heir| heir.pattern().cloned()),
-            succession: None,
+            follower_change: None,
         };
         self.push_template_change(change);
         Ok(true)
@@ -126,7 +126,7 @@ impl State {
             let Some(change) = changes.get_mut(&number) else { break };
             let change = self.records.changes.edit(key, change);
 
-            let names = match (&change.succession, change.sweeps_all) {
+            let names = match (&change.follower_change, change.sweeps_all) {
                 (Some(_), _) => &self.indexes.own.followers,
                 (None, true) => &self.indexes.names,
                 (None, false) => &self.indexes.busy,
@@ -141,7 +141,7 @@ impl State {
                     change.swept = Some(name);
                     steps = self.visit(entry, id, steps).saturating_sub(1);
                 }
-                None if !change.sweeps_all && change.succession.is_none() => {
+                None if !change.sweeps_all && change.follower_change.is_none() => {
                     (change.sweeps_all, change.swept) = (true, None)
                 }
                 None => {

@@ -1,4 +1,4 @@
-//! Corrects the spend of a lease, and its charges to budgets, to what its holder reports.
+//! Corrects the spend of a lease, and its charges to budgets, to the usage that its holder reports.
 
 use crate::caps;
 use crate::lease::usage::ReportKind;

@@ -216,7 +216,7 @@ impl State {
         Ok(())
     }
 
-    /// The earmark for what a request may cost a budget beyond its charge, if anything.
+    /// The earmark for the amount that a request may cost a budget beyond its charge, if any.
     fn earmark(&self, id: ResourceId, charged: Amounts<'_>, most: Amounts<'_>) -> Option<Earmark> {
         let units = self.records.resources.get(id)?.limits().filter_map(|limit| {
             let cost = &limit.spec.cost;
@@ -227,7 +227,7 @@ impl State {
         Some(Earmark { budget: id, units: units.collect() }).filter(|it| !it.units.is_empty())
     }
 
-    /// Reports a change to the counters of a budget, and has the budget advanced if that may matter.
+    /// Emits the event for a change to a budget's counters, and schedules its advance if one is needed.
     pub(super) fn emit_for_budget(
         &mut self,
         entry: &mut Entry,
@@ -245,7 +245,7 @@ impl State {
     }
 }
 
-/// The fault of a request whose work would run for free under a budget of money.
+/// The fault of a request that a budget of money would not count, because a price is missing.
 fn missing_price(prices: &Prices, budget: &ResourceSpec, payer: Payer<'_>) -> Option<BudgetFault> {
     let needed = payer.terms.priced_by.as_ref().filter(|_| budget.counts(SPEND))?;
     let is_covered = needed.iter().any(|key| prices.given(key.as_str()).is_some());

@@ -12,7 +12,7 @@ use crate::state::calendar::Periods;
 use crate::state::resource::{Resource, ResourceRecord, Role};
 use crate::state::respec::held_cost;
 use crate::state::store::records::RecordKey;
-use crate::state::templates::Own;
+use crate::state::templates::OwnFields;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -116,9 +116,10 @@ impl State {
     pub(crate) fn set_own(
         &mut self,
         id: ResourceId,
-        own: Option<Own>,
+        own: Option<OwnFields>,
     ) -> Result<(), InvariantViolation> {
-        let own = own.map(|own| Own { definition: self.definitions.share(own.definition), ..own });
+        let own =
+            own.map(|own| OwnFields { definition: self.definitions.share(own.definition), ..own });
         let record = self.records.edit_resource(id)?;
         self.indexes.own.remove(id, record);
         record.edit_sharing(|sharing| sharing.own = own.map(Box::new));

@@ -18,7 +18,7 @@ impl State {
         reported: Option<Load>,
         measure: &Measure,
     ) -> Result<(), InvariantViolation> {
-        let unmarked = Measure::whole(reported.is_some());
+        let unmarked = Measure::not_itemized(reported.is_some());
         let measure = if self.level().marks_estimates() { measure } else { &unmarked };
         let lease = self.records.lease(seq)?;
         let Some((load, lane)) = terms(lease) else {
@@ -78,7 +78,7 @@ impl State {
         Ok(())
     }
 
-    /// Counts what a lease that expired below level 6 reports beyond its usage and spend at that time.
+    /// Counts the usage and spend that a late report adds to a lease that expired below level 6.
     pub(crate) fn count_excess(
         &mut self,
         seq: LeaseSeq,
@@ -125,7 +125,7 @@ impl State {
             Adoption::Settled { load: load.clone(), lane: lane.unwrap_or(LaneName::DEFAULT) };
         match std::mem::replace(adoption, settled) {
             Adoption::Ended { reported } => {
-                let measure = Measure::whole(reported.is_some());
+                let measure = Measure::not_itemized(reported.is_some());
                 self.count_lease(seq, reported, &measure)
             }
             Adoption::Estimated { reported } => {

@@ -77,7 +77,7 @@ impl State {
         {
             let change = change.clone();
             has_changed = true;
-            let followed = self.follow_succession(self.records.resource(id)?, number, &change);
+            let followed = self.apply_follower_change(self.records.resource(id)?, number, &change);
             let event = if let Some(followed) = followed {
                 if !self.succeed(id, followed, &change)? {
                     continue;

@@ -1,4 +1,4 @@
-//! Applies the first report on an expired lease: the longest requests use the most.
+//! Applies the first report on an expired lease. It matters because the longest requests use the most.
 //!
 //! The report sets the bill as a release in time would have. The limits of the lease's own resource
 //! are only debited, because the provider may have counted the reservation meanwhile.
@@ -18,7 +18,7 @@ use crate::state::resource::ResourceRecord;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
-/// Keeps what a lease that is about to expire needs for a report, including its instance.
+/// Retains the data that an expiring lease needs for a late report, including its instance.
 pub(super) fn await_report(
     lease: &mut LeaseRecord,
     resource: &mut ResourceRecord,

@@ -1,6 +1,6 @@
 //! Divides the final bill of a lease into its measured and its estimated part.
 //!
-//! Only reported units at a price that someone has given are measured. Suppose that a stream was stopped
+//! Only reported units at an explicit price are measured. Suppose that a stream was stopped
 //! after it had reported 1,000 input tokens, 800 of which were written to a cache that has no price. The
 //! other 200 are then measured, and so is the fee per request. The cache and the output are an estimate.
 
@@ -17,7 +17,7 @@ use crate::state::bill::Bill;
 use crate::state::lease::LeaseRecord;
 use crate::state::violation::InvariantViolation;
 
-/// What a release has shown about the cost of a lease. The default is a lease without a report.
+/// The measured part of a lease's cost. The default describes a lease without a report.
 #[derive(Debug, Default)]
 pub(crate) struct Measure {
     /// True if nothing is an estimate.
@@ -33,8 +33,8 @@ pub(crate) struct Measure {
 }
 
 impl Measure {
-    /// That of a lease whose bill is not itemized.
-    pub fn whole(is_measured: bool) -> Self {
+    /// The measure of a bill that is either all measured or all estimated.
+    pub fn not_itemized(is_measured: bool) -> Self {
         Self { is_measured, ..Self::default() }
     }
 
@@ -66,7 +66,9 @@ impl State {
         let is_complete = report.is_complete(lease, usage);
         let bill = lease.bill.as_deref().filter(|it| self.level().itemizes_bills() && !it.is_paid);
         let Some((bill, spend)) = bill.and_then(|bill| Some((bill, bill.spend?))) else {
-            return Ok(Measure::whole(is_complete && report.details().estimated_part.is_none()));
+            return Ok(Measure::not_itemized(
+                is_complete && report.details().estimated_part.is_none(),
+            ));
         };
         let known = report.known(lease, usage, is_complete);
         let measure = match report.details().spend {
@@ -110,7 +112,7 @@ impl UsageReport<'_> {
         }
     }
 
-    /// Measures a spend that the prices have given.
+    /// Measures a spend that was computed from the prices.
     fn measure_priced(
         self,
         prices: &Prices,
@@ -140,7 +142,7 @@ impl UsageReport<'_> {
         measure
     }
 
-    /// Returns true if the bill of a lease, which this release has corrected, rests on all of its real usage.
+    /// Returns true if the bill of a lease, which this release has corrected, is based on all of its real usage.
     fn is_complete(self, lease: &LeaseRecord, usage: Option<&Load>) -> bool {
         let has_totals = lease.has_totals();
         let is_known = match lease.bill.as_deref() {

@@ -10,7 +10,7 @@ use crate::model::numbers::{Bounds, OutOfBounds};
 /// The dimensions that an earmark may have although its load lacks them.
 const UNITS_OF_TEXT: [&str; 5] = ["input", "output", "input_tokens", "output_tokens", "characters"];
 
-/// The terms of an acquire for its budgets. They do not tell one request from another, so a retry is
+/// The terms of an acquire for its budgets. They are not part of the request's hash, so a retry is
 /// recognized also if the feature level has risen meanwhile.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BillTerms {

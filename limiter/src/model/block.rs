@@ -136,7 +136,7 @@ pub enum GrantPath {
     Committed,
     /// From a block, and then settled.
     Fast,
-    /// The same, although its idempotency key already had a lease.
+    /// From a block and settled, although its idempotency key already had a lease.
     FastDuplicate,
     /// From a block, and adopted before it was settled. Its load is unknown.
     Adopted,

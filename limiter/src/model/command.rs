@@ -407,8 +407,8 @@ pub struct Acquire {
     pub alternatives: Vec<ResourceName>,
     /// Further terms for its budgets.
     pub terms: Option<Box<BillTerms>>,
-    /// True if it does not wait for the end of an outage. Like `terms`, this does not tell one request from
-    /// another.
+    /// True if it does not wait for the end of an outage. Like `terms`, this is not part of the
+    /// request's hash.
     pub try_in_outage: bool,
 }
 stored!(Acquire: [request, resource] load [priority, wait_ms, ttl_ms, metadata] {
@@ -437,7 +437,7 @@ impl Acquire {
         }
     }
 
-    /// Omits the default lane, so that naming it makes no other request, and returns the hash that
+    /// Omits the default lane, so that naming it does not change the request, and returns the hash that
     /// identifies the request.
     pub(crate) fn normalize(&mut self, level: Level) -> u64 {
         let mut terms = self.terms.take();

@@ -40,7 +40,7 @@ pub struct UsageRow {
     pub leases: u64,
     /// Their reported usage, or else their load.
     pub used: u64,
-    /// The same by dimension, for the first 16 dimensions.
+    /// The usage by dimension, for the first 16 dimensions.
     pub dimensions: BTreeMap<String, u64>,
     /// Their spend; `None` if none had prices.
     pub spend: Option<u64>,

@@ -29,7 +29,7 @@ pub struct Edit {
 }
 stored!(Edit: [request, resource, change] condition [attempt] { 1: discard_usage since LEVEL_EDITS });
 
-/// The additions of the node that submits an [`Edit`].
+/// The fields that the submitting node adds to an [`Edit`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EditAttempt {
     /// The number of the name's reservation, which a new definition needs; otherwise 0.
@@ -38,7 +38,7 @@ pub struct EditAttempt {
     pub fencing_token: u64,
     /// The budgets that the change may add or remove.
     pub scope: BudgetScope,
-    /// [`crate::Review::edits`], if the node has reviewed the names that the change reaches.
+    /// [`crate::Review::edits`], if the node has reviewed the names that the change affects.
     pub reviewed: Option<u64>,
 }
 
@@ -51,7 +51,7 @@ pub enum Change {
         pattern: Option<NamePattern>,
         /// The fields that the request gives.
         definition: Definition,
-        /// The meaning of the others.
+        /// The meaning of the omitted fields.
         omitted: Omitted,
         /// The template to follow as a plan.
         plan: Patch<ResourceName>,
@@ -87,10 +87,10 @@ pub struct Added {
 pub enum Omitted {
     /// Budgets, prices, lanes, `usage_days` and `regional_copies` stay as they are.
     Kept,
-    /// All are inherited.
+    /// All omitted fields are inherited.
     Inherited,
-    /// The put returns the result of a read, so they are inherited too. Those that someone has edited
-    /// take effect instead: see [`Definition::put_back`].
+    /// The put sends back the result of a read. Omitted fields are inherited, and the values that were
+    /// edited since the read take effect: see [`Definition::put_back`].
     Read(Box<Export>),
 }
 

@@ -249,7 +249,7 @@ pub enum Refusal {
     /// An edit of a template would make a definition that follows it invalid.
     #[error("{why}")]
     FollowerConflict {
-        /// That resource or template.
+        /// The resource or template that would become invalid.
         follower: ResourceName,
         /// The explanation.
         why: String,
@@ -788,7 +788,7 @@ pub struct LiveLeases {
 pub struct ResourceUsage {
     /// Leases in the queue.
     pub queue_depth: u64,
-    /// Those among them that also wait for an earlier resource of their pool. A sum over resources
+    /// The queued leases that also wait for an earlier resource of their pool. A sum over resources
     /// subtracts them, to count each request once.
     pub queue_duplicates: u64,
     /// Their total load.

@@ -1,4 +1,4 @@
-//! Computes what a load or a report costs at a resource's prices.
+//! Computes the cost of a load or a report at a resource's prices.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use crate::model::price::{Prices, SPEND};
 /// The dimensions that a report may qualify, as in `priority_input`.
 const QUALIFIABLE: [&str; 7] =
     ["input", "output", "cache_read", "cache_write", "cache_write_1h", "searches", "tool_calls"];
-/// The dimensions that providers report unasked, and that cost nothing until they have a price.
+/// The dimensions that providers report by default, and that cost nothing until they have a price.
 const EXTRAS: [&str; 4] = ["searches", "tool_calls", "seconds", "characters"];
 
 /// The part of a load or of a report that cannot be priced.
@@ -61,7 +61,7 @@ impl Prices {
         round_up(costs.fold(0, u128::saturating_add))
     }
 
-    /// The price that someone has given to a dimension itself.
+    /// The explicit price of a dimension, without any fallback.
     pub(crate) fn given(&self, name: &str) -> Option<u64> {
         find_dimension(self, name)
     }

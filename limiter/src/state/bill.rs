@@ -65,7 +65,7 @@ stored!(Bill: [prices, budgets, over_budget] spend [floor, unpriced, is_throttle
     4: is_paid since LEVEL_EDITS,
 });
 
-/// What a lease may still cost one budget, beyond its charges.
+/// The amount that a lease may still cost one budget, beyond its charges.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Earmark {
     pub budget: ResourceId,
@@ -105,7 +105,7 @@ pub(crate) struct BudgetCharge {
     pub charge: Charge,
     /// The highest usage that was charged or debited for, so that a retry debits nothing.
     pub counted: u64,
-    /// The part of that which the cap on debt dropped. The release debits it again if it was used.
+    /// The part of `counted` that the cap on debt dropped. The release debits it again if it was used.
     pub dropped: u64,
 }
 

@@ -54,7 +54,7 @@ pub struct LeaseRecord {
     pub(crate) is_fast: bool,
     /// `None` unless the lease has to do with budgets, prices or daily usage.
     pub(crate) bill: Option<Box<Bill>>,
-    /// Those of the acquire, while the lease waits.
+    /// The terms of the acquire, while the lease waits.
     pub(crate) terms: Option<Box<BillTerms>>,
     pub(crate) outage: OutageRole,
 }

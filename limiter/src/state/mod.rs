@@ -63,7 +63,7 @@ pub struct State {
     pub(crate) indexes: Indexes,
     /// Recently used specs, for sharing. Not replicated.
     pub(crate) specs: Shared<ResourceSpec>,
-    /// The same for own fields.
+    /// Recently used own fields, for sharing. Not replicated.
     pub(crate) definitions: Shared<Definition>,
     /// Invariant violations since the process started. Not replicated.
     pub(crate) defects: u64,

@@ -27,7 +27,7 @@ use crate::state::lanes::standing::Fairness;
 use crate::state::lease::{LeaseRecord, Presence};
 use crate::state::store::changes::Tracked;
 use crate::state::stored::resource::StoredResource;
-use crate::state::templates::{Instance, Own};
+use crate::state::templates::{Instance, OwnFields};
 
 /// A resource. Its stored form is in `state/stored/`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -59,7 +59,7 @@ pub(crate) struct Sharing {
     /// The end of the last recall that a rejection caused. No block opens until then.
     pub recalled_until: LogTime,
     /// `None` for an instance, a copy, or a definition from below level 10.
-    pub own: Option<Box<Own>>,
+    pub own: Option<Box<OwnFields>>,
 }
 stored!(Sharing: [role] lanes [] {
     1: recalled_until since LEVEL_BLOCK_CAP,
@@ -113,7 +113,7 @@ impl ResourceRecord {
         }
     }
 
-    pub(crate) fn own(&self) -> Option<&Own> {
+    pub(crate) fn own(&self) -> Option<&OwnFields> {
         self.sharing.as_ref()?.own.as_deref()
     }
 
@@ -222,7 +222,7 @@ impl ResourceRecord {
             paused: self.paused(now),
             template: self.instance().map(|instance| instance.template.clone()),
             pattern: self.instance().map(|instance| &instance.pattern).or(self.pattern()).cloned(),
-            lineage: self.own().map(Own::lineage),
+            lineage: self.own().map(OwnFields::lineage),
         }
     }
 

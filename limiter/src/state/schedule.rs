@@ -34,7 +34,7 @@ impl State {
     #[must_use]
     pub fn clock_interval_us(&self) -> Option<u64> {
         let (now, Quiet { short, long }) = (self.now(), self.indexes.quiet);
-        // What runs out within one interval needs no entry: a restart adds no more than that to it.
+        // State that runs out within one interval needs no entry: a restart adds no more than that to it.
         if self.leases_live() > 0 || now.after_us(caps::CLOCK_INTERVAL_US) < short {
             return Some(caps::CLOCK_INTERVAL_US);
         }

@@ -15,9 +15,9 @@ use ratequeue_input::{money, number};
 use ratequeue_limiter::caps::LOAD_MAX;
 use serde_json::{Map, Value, json};
 
-use super::doubts::{self, Doubt};
 use super::presets::{self, PRESETS};
 use super::spend::{self, NEEDS_BUDGET, parse_budget, parse_price, parse_spend};
+use super::suspect_values::{self, SuspectValue};
 use crate::cli::completions::template_names;
 use crate::cli::duration::{self, show};
 use crate::cli::names::{name_of, resource_name};
@@ -301,11 +301,11 @@ impl Definition {
     /// Builds a new definition.
     pub fn config(&self) -> Result<Resource, Failed> {
         let mut config = self.build()?;
-        let mut doubts = self.price_doubts(&[]);
+        let mut suspects = self.suspect_prices(&[]);
         let usage_error = |why: Mismatch| Failed::new(Exit::Usage, why.to_string());
         for (name, settings) in &self.lane {
             let written = json!({"lanes": {name: settings}});
-            doubts.extend(spend::check(&written, &json!(config)).map_err(usage_error)?);
+            suspects.extend(spend::check(&written, &json!(config)).map_err(usage_error)?);
             let (plain, currency) =
                 amounts::in_millionths(&written, Rules::FILE).map_err(usage_error)?;
             let settings = amounts::at(&plain, &["lanes", name]).unwrap_or(settings);
@@ -314,13 +314,13 @@ impl Definition {
             add_all(config.lanes.get_or_insert_default(), &[(name.clone(), lane)], "lane")?;
             config.currency.extend(currency);
         }
-        doubts::check(&doubts, &Value::Null)?;
+        suspect_values::check(&suspects, &Value::Null)?;
         Ok(config)
     }
 
-    /// Finds the doubtful prices among the flags. `costs` are those of the definition's limits.
-    pub(super) fn price_doubts(&self, costs: &[&str]) -> Vec<Doubt> {
-        spend::price_doubts(&self.price, self.preset.as_ref().map(|_| costs))
+    /// Finds the suspect prices among the flags. `costs` are those of the definition's limits.
+    pub(super) fn suspect_prices(&self, costs: &[&str]) -> Vec<SuspectValue> {
+        spend::suspect_prices(&self.price, self.preset.as_ref().map(|_| costs))
     }
 
     pub(super) fn has_spend(&self) -> bool {

@@ -11,8 +11,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 
-use super::doubts::{self, Doubt};
 use super::source::{cannot, load};
+use super::suspect_values::{self, SuspectValue};
 use super::{directory, shorthand, spend};
 use crate::cli::failed;
 use crate::cli::output::warn;
@@ -41,7 +41,7 @@ struct Unsettled {
     file: PathBuf,
     name: String,
     is_template: bool,
-    doubts: Vec<Doubt>,
+    suspects: Vec<SuspectValue>,
     /// It is the output of a read, and has an amount that the server would take for a mistake.
     is_small_export: bool,
 }
@@ -148,7 +148,7 @@ fn parse(file: &Path, text: &str, format: Format) -> Result<Definitions, Invalid
 }
 
 impl Definitions {
-    /// Rejects the doubtful values that the cluster does not have already. Also lets an export create
+    /// Rejects the suspect values that the cluster does not have already. Also lets an export create
     /// a definition with a small amount, which was valid where it came from.
     pub async fn settle(&mut self, client: &Client) -> Result<(), Failed> {
         let reads = stream::iter(std::mem::take(&mut self.unsettled)).map(async |it| {
@@ -161,7 +161,7 @@ impl Definitions {
         });
         let mut reads = reads.buffered(READS_MAX);
         while let Some((it, stored)) = reads.try_next().await? {
-            doubts::check(&it.doubts, &stored)
+            suspect_values::check(&it.suspects, &stored)
                 .map_err(|why| cannot(&it.file, format!("{}: {}", it.name, why.text)))?;
             if !it.is_small_export || (stored.is_object() && stored.get("template").is_none()) {
                 continue;
@@ -201,29 +201,29 @@ impl Definitions {
 
     fn add(&mut self, source: &Source<'_>, entry: &Entry<'_>) -> Result<(), InvalidDocument> {
         let Entry { name, value, is_template, is_export, .. } = *entry;
-        let doubts = if is_template {
+        let suspects = if is_template {
             insert(&mut self.templates, source, entry)?
         } else {
             insert(&mut self.resources, source, entry)?
         };
         let is_small_export = is_export && amounts::of(value).any(|it| it.too_small().is_some());
-        if is_small_export || !doubts.is_empty() {
+        if is_small_export || !suspects.is_empty() {
             let (file, name) = (source.file.to_owned(), name.to_owned());
-            self.unsettled.push(Unsettled { file, name, is_template, doubts, is_small_export });
+            self.unsettled.push(Unsettled { file, name, is_template, suspects, is_small_export });
         }
         Ok(())
     }
 }
 
-/// Converts a definition, and returns its doubtful values.
+/// Converts a definition, and returns its suspect values.
 fn insert<T: WithCurrency>(
     all: &mut BTreeMap<String, T>,
     Source { document, thousands, .. }: &Source<'_>,
     &Entry { name, value, path, .. }: &Entry<'_>,
-) -> Result<Vec<Doubt>, InvalidDocument> {
+) -> Result<Vec<SuspectValue>, InvalidDocument> {
     let locate = |error| document.locate(path, error);
     let expanded = shorthand::expand(value).map_err(locate)?;
-    let mut doubts = spend::check(&expanded.value, &Value::Null).map_err(locate)?;
+    let mut suspects = spend::check(&expanded.value, &Value::Null).map_err(locate)?;
     let definition: T = amounts::convert(&expanded.value, Rules::FILE).map_err(|error| {
         let rest = rest_of_name(value).filter(|_| document.format == Format::Toml);
         rest.map_or_else(
@@ -236,17 +236,17 @@ fn insert<T: WithCurrency>(
             },
         )
     })?;
-    doubts.extend(expanded.check(&definition).map_err(locate)?);
+    suspects.extend(expanded.check(&definition).map_err(locate)?);
     for mismatch in thousands.search(value) {
         let converted = json!(definition);
         let path = shorthand::field_of(&mismatch.path, &converted);
         let value = amounts::at(&converted, &path).cloned().unwrap_or_default();
-        doubts.push(Doubt { path, value, error: mismatch.to_string() });
+        suspects.push(SuspectValue { path, value, error: mismatch.to_string() });
     }
     if all.insert(name.to_owned(), definition).is_some() {
         return Err(document.error_at(path, format!("{name} is defined twice")));
     }
-    Ok(doubts)
+    Ok(suspects)
 }
 
 /// Returns the keys between a table and the `limits` nested in it. TOML reads

@@ -11,9 +11,9 @@ use ratequeue_limiter::SPEND;
 use serde_json::{Map, Value, json};
 
 use super::definition::{GrantMode, insert};
-use super::doubts;
 use super::limit_flags::{LimitFlags, check_not_capped};
 use super::spend::{self, parse_budget, parse_price, parse_spend};
+use super::suspect_values;
 use super::{fallbacks, own, presets, view};
 use crate::cli::completions::template_names;
 use crate::cli::duration;
@@ -265,13 +265,13 @@ impl Settings {
         let stored = json!(resource);
         let costs: Vec<_> = resource.limits.values().filter_map(|it| it.cost.as_deref()).collect();
         let preset_costs = presets::resembles(resource).then_some(costs.as_slice());
-        let mut doubts = spend::check(&self.written()?, &stored).map_err(usage_error)?;
+        let mut suspects = spend::check(&self.written()?, &stored).map_err(usage_error)?;
         // A price that the resource has already is known to be in use.
         for price in self.price.chunks(1) {
             let is_new = price.iter().all(|(key, _)| !resource.prices.contains_key(key));
-            doubts.extend(spend::price_doubts(price, preset_costs.filter(|_| is_new)));
+            suspects.extend(spend::suspect_prices(price, preset_costs.filter(|_| is_new)));
         }
-        doubts::check(&doubts, &stored)
+        suspect_values::check(&suspects, &stored)
     }
 
     /// Checks the patch against the current definition, and completes it.

@@ -13,9 +13,9 @@ use serde::de::Error;
 use serde_json::{Map, Value, json};
 
 use super::definition::{Definition, NEEDS_CALENDAR};
-use super::doubts::Doubt;
 use super::presets::{self, Plain};
 use super::spend::NEEDS_BUDGET;
+use super::suspect_values::SuspectValue;
 use crate::cli::names::name_of;
 use crate::document::amounts::{self, at};
 use crate::document::relaxed::{Mismatch, Rules};
@@ -93,8 +93,8 @@ fn expand_flags(value: &Value) -> Result<Expanded<'_>, Mismatch> {
 
 impl Expanded<'_> {
     /// Checks that the value of each key has taken effect in the converted `definition`, and returns
-    /// the doubtful ones.
-    pub fn check(&self, definition: &impl Serialize) -> Result<Vec<Doubt>, Mismatch> {
+    /// the suspect ones.
+    pub fn check(&self, definition: &impl Serialize) -> Result<Vec<SuspectValue>, Mismatch> {
         let Some((flags, config)) = &self.of_keys else { return Ok(Vec::new()) };
         let plain = |tree| amounts::in_millionths(&tree, Rules::BODY).map(|(plain, _)| plain);
         let (wanted, result) = (plain(json!(config))?, plain(json!(definition))?);
@@ -110,15 +110,15 @@ impl Expanded<'_> {
 
         let costs: Vec<_> =
             limits_of(&result).filter_map(|(_, it)| it.get("cost")?.as_str()).collect();
-        let mut doubts = flags.price_doubts(&costs);
+        let mut suspects = flags.suspect_prices(&costs);
         let zoneless = limits_of(&result)
             .filter(|(_, limit)| limit.get("period").is_some() && limit.get("time_zone").is_none());
         for (name, _) in zoneless.filter(|_| self.written.get("time_zone").is_some()) {
             let path = ["limits", name, "time_zone"].map(str::to_owned).to_vec();
             let message = format!("set this too, to UTC if you mean that: {ZONE_SCOPE}");
-            doubts.push(Doubt::new(Mismatch { path, message }, "UTC"));
+            suspects.push(SuspectValue::new(Mismatch { path, message }, "UTC"));
         }
-        Ok(doubts)
+        Ok(suspects)
     }
 
     /// Returns each key with the paths that it has set in `wanted`.

@@ -12,7 +12,7 @@ use ratequeue_input::money;
 use ratequeue_limiter::{SPEND, base_of};
 use serde_json::{Value, json};
 
-use super::doubts::Doubt;
+use super::suspect_values::SuspectValue;
 use crate::document::amounts::{self, NAME_PREFIX, PRICE_PLAUSIBLE_MIN};
 use crate::document::relaxed::{Mismatch, Rules};
 
@@ -83,10 +83,13 @@ pub fn parse_budget(text: &str) -> Result<String, &'static str> {
     Ok(text.to_owned())
 }
 
-/// Finds the doubtful prices of `--price`, or of `price` in a file. For a preset, `preset_costs` has
+/// Finds the suspect prices of `--price`, or of `price` in a file. For a preset, `preset_costs` has
 /// the costs of its limits.
-pub fn price_doubts(prices: &[(String, u64)], preset_costs: Option<&[&str]>) -> Vec<Doubt> {
-    let doubt = |(key, price): &(String, u64)| {
+pub fn suspect_prices(
+    prices: &[(String, u64)],
+    preset_costs: Option<&[&str]>,
+) -> Vec<SuspectValue> {
+    let suspect = |(key, price): &(String, u64)| {
         let shown = money::show(*price);
         let base = base_of(key).unwrap_or(key);
         let is_request = REQUEST_PRICES.contains(&base);
@@ -109,9 +112,13 @@ pub fn price_doubts(prices: &[(String, u64)], preset_costs: Option<&[&str]>) -> 
             "price {key}: {why}. {condition}, use `set` with prices.{key}={shown}, or a file with \
              prices: {{{key}: \"{shown}\"}}"
         );
-        Some(Doubt { path: vec!["prices".to_owned(), key.clone()], value: json!(price), error })
+        Some(SuspectValue {
+            path: vec!["prices".to_owned(), key.clone()],
+            value: json!(price),
+            error,
+        })
     };
-    prices.iter().filter_map(doubt).collect()
+    prices.iter().filter_map(suspect).collect()
 }
 
 /// Formats the units of a limit.
@@ -130,8 +137,8 @@ pub fn spell_small(request: &mut impl WithCurrency, is_certain: impl Fn(&str) ->
 
 /// Checks the money of a file or of arguments, as the user wrote it. `current` is the definition
 /// that it changes, if any.
-pub fn check(written: &Value, current: &Value) -> Result<Vec<Doubt>, Mismatch> {
-    let mut doubts = Vec::new();
+pub fn check(written: &Value, current: &Value) -> Result<Vec<SuspectValue>, Mismatch> {
+    let mut suspects = Vec::new();
     for amount in amounts::of(written) {
         let is_money = amount.is_money(&[written, current]);
         if amount.currency(written, Rules::FILE)?.is_some() && !is_money {
@@ -145,8 +152,8 @@ pub fn check(written: &Value, current: &Value) -> Result<Vec<Doubt>, Mismatch> {
                  For {n}.00, write {n}M. For {n} millionths, write {millionths}",
                 amount.value
             );
-            doubts.push(Doubt::new(amount.mismatch(message), n));
+            suspects.push(SuspectValue::new(amount.mismatch(message), n));
         }
     }
-    Ok(doubts)
+    Ok(suspects)
 }

@@ -7,7 +7,7 @@ use ratequeue_input::{money, number};
 use serde_json::{Map, Value, json};
 
 use super::instance::MayCreate;
-use super::{doubts, pace, spend, worldwide};
+use super::{pace, spend, suspect_values, worldwide};
 use crate::cli::completions::resource_names;
 use crate::cli::names::{lane_or_text, resource_name, resource_or_text, text_of};
 use crate::cli::output::{cell, json, notes, print, table};
@@ -110,8 +110,8 @@ impl SetUsage {
         if amounts::of(&written).any(|amount| amount.zero_fraction().is_some()) {
             // Without a definition to read, the name of the limit tells whether it is money.
             let definition = client.resource(&self.name).await.ok().flatten();
-            let doubts = spend::check(&written, &json!(definition)).map_err(usage_error)?;
-            doubts::check(&doubts, &Value::Null)?;
+            let suspects = spend::check(&written, &json!(definition)).map_err(usage_error)?;
+            suspect_values::check(&suspects, &Value::Null)?;
         }
         self.may_create.check(&client, &self.name).await?;
         self.target.print(self.lane.as_deref(), client.update_usage(&self.name, &update).await)

@@ -15,7 +15,7 @@ use crate::state::lanes::standing::{LaneSweep, Standing};
 use crate::state::violation::InvariantViolation;
 
 impl State {
-    /// Has the lanes of a resource follow its spec, which has replaced `before`.
+    /// Updates the lanes of a resource to its spec, which has replaced `before`.
     pub(crate) fn respec_lanes(
         &mut self,
         now: LogTime,

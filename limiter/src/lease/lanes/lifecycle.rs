@@ -1,5 +1,5 @@
-//! The life of a lane: it is created for a request, competes while its ceilings allow, and is evicted
-//! once it has nothing to remember.
+//! The lifecycle of a lane: it is created for a request, competes while its ceilings allow, and is evicted
+//! once it has no lease, usage or debt.
 
 use crate::caps;
 use crate::collections::lanes::order::Listing;

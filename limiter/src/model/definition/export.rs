@@ -1,7 +1,7 @@
 //! Puts back a definition that was read, and perhaps edited.
 //!
-//! A read shows inherited values too. Those that someone has edited must take effect, and the others
-//! must go on following a template that may have changed since. A [`Fingerprint`] tells them apart.
+//! A read shows inherited values too. The edited values must take effect. The others must keep following
+//! the template, which may have changed since. A [`Fingerprint`] of the read distinguishes the two.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,26 +14,26 @@ use crate::model::spec::{InvalidResource, ResourceSpec};
 /// For each part of a spec: a hash of its path, and then one of its value, of `HASH_BITS` each.
 pub type Fingerprint = Vec<u64>;
 
-/// The result of a read, as a put returns it.
+/// The result of a read, which a put sends back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Export {
     /// The effective definition in the request.
     pub spec: ResourceSpec,
-    /// That of the definition that was read; empty if it is unknown.
+    /// The fingerprint of the definition at the time of the read; empty if it is unknown.
     pub seen: Fingerprint,
     /// True if another name was read, which may have had another template.
     pub is_copy: bool,
 }
 
 const HASH_BITS: u32 = 24;
-/// One part, because none of these is a cap or a price.
+/// These settings share one hash in a fingerprint, because none of them is a cap or a price.
 const SETTINGS: [&str; 4] = ["queue", "lease", "feedback", "grants"];
 
 fn short(hash: u64) -> u64 {
     hash >> (u64::BITS - HASH_BITS)
 }
 
-fn print((path, value): &(String, u64)) -> u64 {
+fn part_hash((path, value): &(String, u64)) -> u64 {
     (short(hash_of(path)) << HASH_BITS) | short(*value)
 }
 
@@ -41,7 +41,7 @@ impl ResourceSpec {
     /// Summarizes the parts of the spec, in the same way on every node.
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
-        self.parts().iter().map(print).collect()
+        self.parts().iter().map(part_hash).collect()
     }
 
     /// The path and the hash of each limit, quota, price and lane, and of the other fields.
@@ -67,9 +67,9 @@ impl ResourceSpec {
 }
 
 impl Definition {
-    /// Adds the parts of `spec` that differ from the read with the fingerprint `seen`. Without that, or
-    /// with nothing to inherit from, the result has all of `spec`. So has a copy under another name,
-    /// which still gains the limits, prices and budgets that only its template has.
+    /// Adds the parts of `spec` that differ from the read with the fingerprint `seen`. Without a fingerprint,
+    /// or with nothing to inherit from, it adds all of `spec`. It does the same for a copy under another name,
+    /// which also inherits the limits, prices and budgets that only its template has.
     ///
     /// # Errors
     /// The input price is edited, but an inherited price for cached tokens is not.
@@ -79,10 +79,10 @@ impl Definition {
         inherited: Option<&Self>,
     ) -> Result<Self, InvalidResource> {
         let parts = spec.parts();
-        if inherited.is_some() && !is_copy && parts.iter().map(print).eq(seen.iter().copied()) {
+        if inherited.is_some() && !is_copy && parts.iter().map(part_hash).eq(seen.iter().copied()) {
             return Ok(self.clone());
         }
-        let same = parts.iter().filter(|part| seen.contains(&print(part)));
+        let same = parts.iter().filter(|part| seen.contains(&part_hash(part)));
         let mut untouched: Paths = same.map(|(path, _)| path.clone()).collect();
         if inherited.is_some() && !untouched.contains("prices.input") {
             self.check_cache_prices(spec, &untouched)?;
@@ -95,7 +95,7 @@ impl Definition {
         };
         untouched.retain(|path| is_unset(path) || (inherited.is_some() && !is_copy));
         if let Some(inherited) = inherited.filter(|_| !seen.is_empty()) {
-            // What the template has gained since the read is missing, but nobody has removed it.
+            // The request lacks the parts that the template has gained since the read. That is no removal.
             let is_gained = |path: &String| {
                 parts.iter().all(|(other, _)| other != path)
                     && seen.iter().all(|it| it >> HASH_BITS != short(hash_of(path)))

@@ -15,19 +15,19 @@ pub type Paths = BTreeSet<String>;
 
 /// A part of a definition. Its default sets nothing.
 pub(super) trait Layer: Clone + Default + PartialEq {
-    /// Fills what this layer leaves open from the one below.
+    /// Fills the unset fields of this layer from the one below.
     fn over(&self, below: &Self) -> Self;
 
-    /// The settings that differ from those of `other`. Both must leave nothing open.
+    /// The settings that differ from those of `other`. Both must set every field.
     fn changes_from(&self, other: &Self) -> Self;
 
-    /// Appends the paths of what the layer sets. Returns true if it leaves nothing open.
+    /// Appends the paths of the fields that the layer sets. Returns true if it sets every field.
     fn list(&self, path: &str, paths: &mut Vec<String>) -> bool;
 
-    /// Undoes [`Layer::list`]: keeps the listed parts of a layer that leaves nothing open.
+    /// Undoes [`Layer::list`]: keeps the listed parts of a layer that sets every field.
     fn select(&self, path: &str, listed: &Paths) -> Self;
 
-    /// Leaves the given paths open, so that they follow `below`.
+    /// Unsets the given paths, so that they follow `below`.
     fn reopen(&mut self, path: &str, paths: &Paths, below: &Self);
 
     /// Returns true if a path, relative to this layer, names one of its fields or entries.

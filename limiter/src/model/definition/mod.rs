@@ -1,7 +1,7 @@
 //! Definitions: a name's own settings, and how they combine with inherited ones.
 //!
-//! A [`ResourceSpec`] has a value for every setting. A [`Definition`] has one only where someone gave
-//! it, and is laid over the definition of a template:
+//! A [`ResourceSpec`] has a value for every setting. A [`Definition`] has a value only for the
+//! settings that were given, and is laid over the definition of a template:
 //!
 //! | | `limits.rpm` | `limits.tpm` | `budgets` |
 //! |---|---|---|---|
@@ -31,10 +31,10 @@ use crate::model::patch::{FeedbackPatch, LeasePatch, LimitPatch, Patch};
 use crate::model::spec::{Grants, ResourceSpec};
 use crate::model::stored::stored;
 
-/// The corrections after which [`Definition::pinned_to`] spells everything out.
+/// After this many rounds, [`Definition::pinned_to`] sets every field explicitly.
 const PINNING_ROUNDS_MAX: usize = 8;
 
-/// The settings that a resource or template gives itself. The default gives none.
+/// The own settings of a resource or template. The default has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of ResourceSpec")]
 pub struct Definition {
@@ -67,7 +67,7 @@ pub struct QueueFields {
     pub fail_fast: Patch<bool>,
 }
 
-/// The settings of a lane in a definition. Open ones also follow the entries of shorter prefixes.
+/// The settings of a lane in a definition. Unset fields also follow the entries of shorter prefixes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields are those of LaneSpec")]
 pub struct LaneFields {
@@ -105,8 +105,8 @@ pub fn is_cache_price(key: &str) -> bool {
 }
 
 impl Definition {
-    /// Fills what this definition leaves open from the one below. The prices of cached tokens belong to
-    /// an input price, so a definition that sets that inherits none of them.
+    /// Fills the unset fields from the definition below. The prices of cached tokens belong to an
+    /// input price, so a definition with its own input price inherits none of them.
     #[must_use]
     pub fn inheriting(&self, below: &Self) -> Self {
         let mut full = self.over(below);
@@ -160,9 +160,9 @@ impl Definition {
         wanted
     }
 
-    /// Leaves the budgets and the prices open where neither this definition nor the inherited one has
-    /// any. A spec from below level 10 spells them out, although nobody has asked for none.
-    pub(crate) fn opened(mut self, inherited: &Self) -> Self {
+    /// Unsets the budgets and the prices if neither this definition nor the inherited one has any. A spec
+    /// from below level 10 has explicit empty lists, which would hide those that a template gains later.
+    pub(crate) fn unset_empty_lists(mut self, inherited: &Self) -> Self {
         let lists = [
             (&mut self.budgets, &inherited.budgets),
             (&mut self.shadow_budgets, &inherited.shadow_budgets),
@@ -178,7 +178,8 @@ impl Definition {
         self
     }
 
-    /// Keeps a limit, lane or price that the template gains later from being hidden.
+    /// Drops the removals of limits, lanes and prices that are not inherited. They would hide an entry
+    /// that the template gains later.
     fn forget_removals(&mut self, inherited: &Self) {
         self.limits.forget_removals(&inherited.limits);
         self.lanes.forget_removals(&inherited.lanes);

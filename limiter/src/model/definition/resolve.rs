@@ -75,7 +75,7 @@ impl Definition {
         layers.sort_by_key(|(outer, _)| (*outer == key, outer.as_str().len()));
         let lane = layers.iter().fold(LaneFields::default(), |below, (_, it)| it.over(&below));
         let (mut max, reserve) = (numbers(&lane.max), numbers(&lane.reserve));
-        // An inherited ceiling rises to the lane's reserve, which someone has promised to it.
+        // An inherited ceiling rises to the lane's reserve, which is a guarantee.
         let is_own = |limit| self.lanes.get(key).is_some_and(|own| own.max.get(limit).is_some());
         for (limit, reserved) in reserve.iter().filter(|(limit, _)| !is_own(limit)) {
             max.entry(limit.clone()).and_modify(|most| *most = (*most).max(*reserved));
@@ -112,7 +112,7 @@ impl<K: Clone + Ord> From<&BTreeMap<K, u64>> for Amounts<K> {
     }
 }
 
-/// Spells a spec out, so that it inherits nothing. A spec from below level 10 is read this way.
+/// Sets every field from a spec, so that nothing is inherited. A spec from below level 10 is read this way.
 impl From<&ResourceSpec> for Definition {
     fn from(spec: &ResourceSpec) -> Self {
         let limits = spec.limits.iter();

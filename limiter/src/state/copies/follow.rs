@@ -22,7 +22,7 @@ impl ResourceRecord {
         if let Role::Copy(copy) = &mut self.sharing.as_mut()?.role { Some(copy) } else { None }
     }
 
-    /// The counters of a copy, with the rest of it.
+    /// Borrows the counters of a copy and its reporting state together.
     fn split_copy(&mut self) -> Option<(&mut [Counter], &mut BudgetCopy)> {
         let Role::Copy(copy) = &mut self.sharing.as_mut()?.role else { return None };
         Some((&mut self.counters, copy))
@@ -41,7 +41,7 @@ impl ResourceRecord {
         for ((name, spec), (counter, tally)) in limits {
             // An older view can have other limits.
             let found = viewed().find(|((other, of), _)| *other == name && counts_alike(of, spec));
-            // A replica that is cut off stays at its index, but must still end a period.
+            // A replica that is partitioned stays at its index, but must still end a period.
             if let Some((_, limit)) = found
                 && (is_current || limit.is_predicted)
             {
@@ -180,7 +180,7 @@ impl Tally {
         } else if self.period.is_some()
             && (view.is_predicted || (self.is_predicted && view.period < self.period))
         {
-            // The replica is still cut off, or has yet to catch up.
+            // The replica is still partitioned, or has yet to catch up.
             return false;
         }
 

@@ -22,7 +22,7 @@
 //! - A new copy needs a view that includes the reports of all evicted ones: see [`Reports::floor`].
 //! - A region has at most one open report, and the global group adds each number once.
 //! - Copies follow the periods in views, and not the calendars of their region. A replica that is
-//!   cut off predicts them, and [`prediction`] undoes a wrong prediction.
+//!   partitioned predicts them, and [`prediction`] undoes a wrong prediction.
 
 pub(crate) mod follow;
 mod lookup;

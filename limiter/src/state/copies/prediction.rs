@@ -1,7 +1,7 @@
 //! Returns a copy from a period that a wrong clock has predicted.
 //!
 //! A copy in a predicted period ignores views of earlier periods, because they usually come from a
-//! replica that lags. But suppose that a node is cut off in January with a clock that shows December.
+//! replica that lags. But suppose that a node is partitioned in January with a clock that shows December.
 //! No view of December will follow, so the copy would hold back its amounts for a year.
 //!
 //! A prompt confirmation tells the two cases apart. Its replica has applied a report that the region
@@ -29,7 +29,7 @@ impl State {
     }
 
     /// Returns true if this region has confirmed a later report than `number`, and none has been open
-    /// for long. A node whose replica ends at that report is then cut off alone. It must not predict by
+    /// for long. A node whose replica ends at that report is then partitioned alone. It must not predict by
     /// its wall clock: each prediction would reset a copy, and each confirmation would return it.
     #[must_use]
     pub fn keeps_reporting_after(&self, number: u64, now: LogTime) -> bool {

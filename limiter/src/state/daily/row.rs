@@ -113,7 +113,7 @@ impl<'a> Increment<'a> {
         });
     }
 
-    /// The same with a shorter lifetime, which `SmallVec` does not allow implicitly.
+    /// A copy with a shorter lifetime, which `SmallVec` does not allow implicitly.
     fn reborrow(&self) -> Increment<'_> {
         let Self { leases, estimated, used, spend, estimated_spend, .. } = *self;
         let dimensions = SmallVec::from_slice(self.dimensions.as_slice());

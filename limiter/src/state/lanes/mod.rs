@@ -135,7 +135,7 @@ pub struct LaneRecord {
     pub(crate) times: VirtualTimes,
     /// Level 4: one for each `max` of its settings, in order, with the id of the limit's counter.
     pub(crate) ceilings: Vec<Counter>,
-    /// The same for each `reserve`.
+    /// Level 4: one counter for each `reserve`, in the same form.
     pub(crate) reserves: Vec<Counter>,
     /// True while a ceiling keeps its first waiter out of the competition.
     pub(crate) is_blocked: bool,

@@ -1,7 +1,7 @@
 //! Finds the lasting usage that an edit would discard.
 //!
-//! A limit loses all of it if no limit of the new spec counts alike. A token bucket loses the part that
-//! exceeds its new burst and quota. A lane loses what it has used of a ceiling that disappears.
+//! A limit loses all its usage if no limit of the new spec counts the same thing. A token bucket loses
+//! the part that exceeds its new burst and quota. A lane loses its usage of a ceiling that is removed.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,9 +21,9 @@ type LanesPatch = Patch<BTreeMap<LaneKey, Option<LanePatch>>>;
 
 /// The usage that an edit may discard.
 #[derive(Debug, Clone)]
-pub(super) enum Discards {
+pub(super) enum DiscardPolicy {
     All,
-    /// That of the limits and the ceilings that it removes by name.
+    /// Only the usage of the limits and ceilings that the edit removes by name.
     Named {
         limits: Vec<LimitName>,
         lanes: LanesPatch,
@@ -31,14 +31,14 @@ pub(super) enum Discards {
 }
 
 /// A counter that keeps at most `kept` units under a new spec.
-struct Risk<'a> {
+struct AtRiskCounter<'a> {
     limit: &'a LimitName,
     /// The lanes whose ceiling it is; `None` for the limit itself.
     lanes: Option<&'a LaneKey>,
     kept: u64,
 }
 
-impl Discards {
+impl DiscardPolicy {
     pub fn of(edit: &Edit) -> Self {
         if edit.discard_usage {
             return Self::All;
@@ -60,7 +60,7 @@ impl Discards {
         before: &'a ResourceSpec,
         after: &'a ResourceSpec,
         level: Level,
-    ) -> Vec<Risk<'a>> {
+    ) -> Vec<AtRiskCounter<'a>> {
         let Self::Named { limits, lanes } = self else { return Vec::new() };
         let renamed = before.renamed_at(after, level);
         let keys: BTreeSet<_> = before.lanes.keys().chain(after.lanes.keys()).collect();
@@ -71,7 +71,7 @@ impl Discards {
         let mut risks = Vec::new();
         for (limit, spec) in before.lasting_limits() {
             let Some((heir, new)) = before.heir_in(limit, after, &renamed) else {
-                risks.extend((!limits.contains(limit)).then_some(Risk {
+                risks.extend((!limits.contains(limit)).then_some(AtRiskCounter {
                     limit,
                     lanes: None,
                     kept: 0,
@@ -79,7 +79,7 @@ impl Discards {
                 continue;
             };
             let kept = most_kept(new, level);
-            risks.extend((kept < most_kept(spec, level)).then_some(Risk {
+            risks.extend((kept < most_kept(spec, level)).then_some(AtRiskCounter {
                 limit,
                 lanes: None,
                 kept,
@@ -89,7 +89,7 @@ impl Discards {
                     && !has_ceiling(after, key, heir)
                     && !removes(lanes, key, limit)
             });
-            risks.extend(freed.map(|key| Risk { limit, lanes: Some(key), kept: 0 }));
+            risks.extend(freed.map(|key| AtRiskCounter { limit, lanes: Some(key), kept: 0 }));
         }
         risks
     }
@@ -121,7 +121,7 @@ impl State {
         &self,
         record: &ResourceRecord,
         after: Option<&ResourceSpec>,
-        discards: &Discards,
+        discards: &DiscardPolicy,
     ) -> Result<(), Refusal> {
         self.loss(record, after, discards).map_or(Ok(()), |it| Err(Refusal::UsageLoss(it.into())))
     }
@@ -131,10 +131,10 @@ impl State {
         &self,
         record: &ResourceRecord,
         after: Option<&ResourceSpec>,
-        discards: &Discards,
+        discards: &DiscardPolicy,
     ) -> Option<Loss> {
         let spec = after.map_or_else(Cow::default, Cow::Borrowed);
-        let lost = |Risk { limit, lanes, kept }| {
+        let lost = |AtRiskCounter { limit, lanes, kept }| {
             let whole = record.limits().find(|it| it.name == limit)?;
             let units = self.used_by(record, &whole, lanes).checked_sub(kept).filter(|n| *n > 0)?;
             let (limit, cost) = (limit.clone(), whole.spec.cost.clone());
@@ -143,7 +143,7 @@ impl State {
         let risks = discards.risks(&record.spec, &spec, self.level());
         let usage: Vec<_> = risks.into_iter().filter_map(lost).collect();
         let is_paused = after.is_none()
-            && !matches!(discards, Discards::All)
+            && !matches!(discards, DiscardPolicy::All)
             && record.pause.as_ref().is_some_and(|pause| pause.manual_until > self.now());
         let resource = record.name.clone();
         (is_paused || !usage.is_empty()).then_some(Loss { resource, usage, is_paused, others: 0 })

@@ -1,16 +1,16 @@
 //! Decides whether an edit may take effect, and computes its result, without changing anything.
 //!
 //! The same code serves the log entry of an edit and a dry run. [`State::review`] handles the edited
-//! name. An edit of a template also reaches instances and followers, which
+//! name. An edit of a template also affects instances and followers, which
 //! [`State::continue_review`] examines in pieces: none may become invalid, or lose lasting usage.
 //!
 //! A log entry examines only a few names. If there are more, it is rejected as unreviewed. The node
 //! then examines them outside the log, and proposes the edit again with [`Review::edits`]. That entry
 //! examines only the definitions that have been edited since.
 
+mod affected_names;
 mod loss;
 mod plan;
-mod reach;
 mod scope;
 mod templates;
 
@@ -28,12 +28,12 @@ use crate::model::patch::Patch;
 use crate::model::spec::{InvalidResource, ResourceSpec};
 use crate::state::State;
 use crate::state::resource::ResourceRecord;
-use crate::state::templates::Own;
+use crate::state::templates::OwnFields;
 
-use loss::Discards;
-pub(crate) use reach::{Reach, Successor};
+pub(crate) use affected_names::{AffectedNames, EditedTemplate};
+use loss::DiscardPolicy;
 
-/// An edit whose own name has been checked.
+/// The review of an edit. The edited name has been checked, but the other affected names may remain.
 #[derive(Debug)]
 pub struct Review {
     /// The number of the group's edits when the review began.
@@ -43,9 +43,9 @@ pub struct Review {
     /// True if the name gets its first definition.
     pub creates: bool,
     /// The own fields after a put or patch, unless they stay as they are.
-    pub(crate) own: Option<Own>,
-    /// For a template: the names that the edit reaches.
-    pub(crate) reach: Option<Reach>,
+    pub(crate) own: Option<OwnFields>,
+    /// For a template: the names that the edit affects.
+    pub(crate) affected: Option<AffectedNames>,
 }
 
 impl State {
@@ -61,7 +61,7 @@ impl State {
             (true, None) => None,
             (_, pattern) => self.template_above(&edit.resource, pattern).map(|it| &*it.record),
         };
-        let discards = Discards::of(edit);
+        let discards = DiscardPolicy::of(edit);
         check_precondition(edit, found, above)?;
         if let Change::Put { pattern, .. } = &edit.change {
             let id = found.and_then(|_| self.find_resource(&edit.resource));
@@ -74,7 +74,7 @@ impl State {
         };
         if edit.resource.is_template() && (review.own.is_some() || review.result.is_none()) {
             self.check_template_changes()?;
-            review.reach = Some(self.reach_of(edit, pattern, &review, discards)?);
+            review.affected = Some(self.affected_names(edit, pattern, &review, discards)?);
         }
         Ok(review)
     }
@@ -84,7 +84,7 @@ impl State {
         edit: &Edit,
         record: &ResourceRecord,
         above: Option<&ResourceRecord>,
-        discards: &Discards,
+        discards: &DiscardPolicy,
     ) -> Result<Review, Refusal> {
         edit.check_scope(&record.spec, above.map_or(&Arc::default(), |it| &it.spec))?;
         let is_forced = edit.change == Change::Delete { force: true };
@@ -96,7 +96,7 @@ impl State {
             self.check_loss(record, after, discards)?;
         }
         let edits = self.records.meta.edits.last;
-        Ok(Review { edits, result: None, creates: false, own: None, reach: None })
+        Ok(Review { edits, result: None, creates: false, own: None, affected: None })
     }
 
     fn review_definition(
@@ -105,7 +105,7 @@ impl State {
         found: Option<&ResourceRecord>,
         above: Option<&ResourceRecord>,
         pattern: Option<&NamePattern>,
-        discards: &Discards,
+        discards: &DiscardPolicy,
     ) -> Result<Review, Refusal> {
         let (own, spec) = self.edited(edit, found, above)?;
         edit.check_scope(found.or(above).map_or(&Arc::default(), |it| &it.spec), &spec)?;
@@ -135,7 +135,7 @@ impl State {
         };
         let (edits, creates) = (self.records.meta.edits.last, defined.is_none());
         let own = (!is_same).then_some(own);
-        Ok(Review { edits, result: Some(result), creates, own, reach: None })
+        Ok(Review { edits, result: Some(result), creates, own, affected: None })
     }
 
     /// The own fields and the spec after a put or patch.
@@ -144,7 +144,7 @@ impl State {
         edit: &Edit,
         found: Option<&ResourceRecord>,
         above: Option<&ResourceRecord>,
-    ) -> Result<(Own, ResourceSpec), Refusal> {
+    ) -> Result<(OwnFields, ResourceSpec), Refusal> {
         let (Change::Put { plan, .. } | Change::Patch { plan, .. }) = &edit.change else {
             return Err(Refusal::ResourceNotFound);
         };
@@ -153,14 +153,19 @@ impl State {
             Patch::Reset => None,
             Patch::Set(plan) => Some(self.check_plan(edit, plan, above).map(|()| plan.clone())?),
         };
-        let mut own =
-            Own { above: above.and_then(ResourceRecord::as_above), plan, ..Own::default() };
+        let mut own = OwnFields {
+            above: above.and_then(ResourceRecord::as_above),
+            plan,
+            ..OwnFields::default()
+        };
         let inherited = own.inherited(|template| self.full_definition(template));
         let has_parent = own.above.is_some() || own.plan.is_some();
 
         let before = match found {
             Some(record) if record.own().is_some() => record.definition(),
-            Some(record) => Arc::new(Arc::unwrap_or_clone(record.definition()).opened(&inherited)),
+            Some(record) => {
+                Arc::new(Arc::unwrap_or_clone(record.definition()).unset_empty_lists(&inherited))
+            }
             None => Arc::default(),
         };
         let definition = match &edit.change {
@@ -202,8 +207,8 @@ impl State {
         Ok((own, spec))
     }
 
-    /// Says where an invalid field comes from, if the name has inherited it.
-    fn explain(&self, mut bad: InvalidResource, own: &Own) -> Refusal {
+    /// Adds the source of an invalid field to its error, if the field is inherited.
+    fn explain(&self, mut bad: InvalidResource, own: &OwnFields) -> Refusal {
         let field = bad.field.split('.').next().unwrap_or_default();
         let sets = |definition: &Definition| {
             definition.paths().iter().any(|path| path.split('.').next() == Some(field))
@@ -224,7 +229,7 @@ impl State {
         &self,
         name: &ResourceName,
         defined: Option<&ResourceRecord>,
-        own: &Own,
+        own: &OwnFields,
     ) -> u64 {
         if name.is_template() || own.above.is_some() {
             return self.highest_version() + 1;
@@ -261,7 +266,7 @@ fn check_precondition(
 }
 
 /// Resolves own fields, and checks that they fit their record.
-fn resolve(own: &Own, inherited: &Definition) -> Result<ResourceSpec, InvalidResource> {
+fn resolve(own: &OwnFields, inherited: &Definition) -> Result<ResourceSpec, InvalidResource> {
     let full = own.definition.inheriting(inherited);
     let spec = full.resolve()?;
     let own_bytes = stored_of(&*own.definition).bytes as usize;

@@ -1,4 +1,4 @@
-//! Checks that joining a plan does what it says, and takes away no cap or price.
+//! Checks an edit that assigns a plan: the plan must take effect, and must remove no cap or price.
 
 use super::invalid;
 use crate::model::edit::{Change, Edit, Omitted};
@@ -8,7 +8,7 @@ use crate::model::price::SPEND;
 use crate::model::spec::{LimitSpec, ResourceSpec};
 use crate::state::State;
 use crate::state::resource::ResourceRecord;
-use crate::state::templates::Own;
+use crate::state::templates::OwnFields;
 
 fn unsuitable(plan: &ResourceName, why: &str) -> Refusal {
     invalid("plan", format!("is {}, which {why}", plan.template_name()))
@@ -32,7 +32,7 @@ impl State {
         }
         // A read of the member would show the settings of a template outside the key's scope.
         let is_allowed = |it: &&ResourceRecord| {
-            plan.is_template() && it.pattern().is_none_or(|all| edit.may_reach(all.as_str()))
+            plan.is_template() && it.pattern().is_none_or(|all| edit.may_administer(all.as_str()))
         };
         let record = self.template_named(plan).filter(is_allowed);
         let missing = "is not a template in the placement of this resource. A plan needs the same placement as its members";
@@ -55,7 +55,7 @@ impl State {
     pub(super) fn check_joining(
         &self,
         edit: &Edit,
-        own: &Own,
+        own: &OwnFields,
         found: Option<&ResourceRecord>,
         above: Option<&ResourceRecord>,
         after: &ResourceSpec,

@@ -19,8 +19,8 @@ use crate::state::resource::{Resource, ResourceRecord};
 
 impl Edit {
     /// Returns true if the author may administer a name, or all names of a `match`.
-    pub(super) fn may_reach(&self, names: &str) -> bool {
-        reaches(&self.attempt.scope, names)
+    pub(super) fn may_administer(&self, names: &str) -> bool {
+        administers(&self.attempt.scope, names)
     }
 
     pub(super) fn check_scope(
@@ -33,7 +33,7 @@ impl Edit {
     }
 }
 
-/// The checks of the commands below level 10. Their node had checked the rest.
+/// The scope checks of commands below level 10. The submitting node made all other checks.
 impl State {
     /// Checks a new spec of a resource, or of the template with this pattern.
     pub(crate) fn check_definition_scope(
@@ -63,7 +63,7 @@ impl State {
     }
 }
 
-fn reaches(scope: &BudgetScope, names: &str) -> bool {
+fn administers(scope: &BudgetScope, names: &str) -> bool {
     scope.as_ref().is_none_or(|scope| scope.iter().any(|pattern| pattern.covers(names)))
 }
 
@@ -73,7 +73,7 @@ pub(super) fn check_member(
     member: &ResourceRecord,
     after: &ResourceSpec,
 ) -> Result<(), Refusal> {
-    if !reaches(scope, member.name.as_str()) {
+    if !administers(scope, member.name.as_str()) {
         let why = "a resource outside the scope of this API key has the template as its plan";
         return Err(Refusal::TemplateConflict(why.to_owned()));
     }

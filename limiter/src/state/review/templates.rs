@@ -31,7 +31,7 @@ impl State {
         NamePattern::of_template(pattern.as_str()).map_err(Refusal::InvalidResource)?;
 
         let conflict = match (found, self.indexes.templates.get(pattern.prefix())) {
-            (None, None) if self.has_most_templates() => {
+            (None, None) if self.is_at_template_limit() => {
                 return Err(Refusal::TooManyTemplates);
             }
             (own, other) if own == other => return Ok(()),
@@ -49,12 +49,12 @@ impl State {
         match found.and_then(|id| self.records.resources.get(id)) {
             Some(record) if record.is_plan() => Ok(()),
             Some(_) => Err(Refusal::TemplateConflict(UNCHANGEABLE.to_owned())),
-            None if self.has_most_templates() => Err(Refusal::TooManyTemplates),
+            None if self.is_at_template_limit() => Err(Refusal::TooManyTemplates),
             None => Ok(()),
         }
     }
 
-    fn has_most_templates(&self) -> bool {
+    fn is_at_template_limit(&self) -> bool {
         self.indexes.templates.len() + self.indexes.own.plans >= caps::TEMPLATES_MAX
     }
 

@@ -33,7 +33,7 @@ pub(crate) struct Indexes {
     pub past: PastClaimIndex,
     /// Resources in name order, without deleted ones and copies.
     pub names: BTreeMap<ResourceName, ResourceId>,
-    /// The same by hash, for the acquire path.
+    /// The same resources by the hash of their name, for the acquire path.
     pub name_index: Index,
     /// Leases and retained changes by request id, encoded by [`Retained::number`].
     pub requests: Index,

@@ -15,7 +15,7 @@ impl TemplateChange {
     /// Returns true if the change is to the instance's template, or creates one that takes it over.
     fn concerns(&self, name: &ResourceName, instance: &Instance) -> bool {
         let (own, changed) = (instance.pattern.as_str().len(), self.pattern.as_str().len());
-        self.succession.is_none()
+        self.follower_change.is_none()
             && (changed == own || (changed > own && self.spec.is_some() && self.heir.is_none()))
             && name.as_str().starts_with(self.pattern.prefix())
     }
@@ -60,7 +60,7 @@ impl State {
         let followed = followed.filter(|_| !record.deleted)?;
         let concerns = |change: &TemplateChange| match record.instance() {
             Some(instance) => change.concerns(&record.name, instance),
-            None => own.is_some_and(|own| record.succeeds_with(own, change)),
+            None => own.is_some_and(|own| record.must_follow(own, change)),
         };
         let mut later = self.records.template_changes.range(followed + 1..);
         let (number, change) = later.find(|(_, change)| concerns(change))?;
@@ -84,7 +84,7 @@ impl State {
         let held = |cost: &Cost| held_cost(&self.live(id).held, &self.records.leases, cost, level);
         while let Some((number, change)) = self.missed_change(&record) {
             enter(&mut record, &change.periods);
-            let followed = self.follow_succession(&record, number, change);
+            let followed = self.apply_follower_change(&record, number, change);
             let spec = match &followed {
                 Some(followed) => followed.spec.clone(),
                 None => Some(change.spec.clone()?),

@@ -1,6 +1,6 @@
 //! Definitions that follow templates.
 //!
-//! From level 10, a resource or template stores its [`Own`] fields beside its spec. The spec is those
+//! From level 10, a resource or template stores its [`OwnFields`] beside its spec. The spec is those
 //! fields, over its plan, over the template with the longest matching prefix, which in turn lies over
 //! the templates that enclose it. Admission reads only the spec.
 //!
@@ -22,7 +22,7 @@ use crate::model::name::ResourceName;
 use crate::model::spec::ResourceSpec;
 use crate::state::State;
 use crate::state::resource::ResourceRecord;
-use crate::state::templates::{Above, Own, TemplateChange};
+use crate::state::templates::{Above, OwnFields, TemplateChange};
 
 impl ResourceRecord {
     pub(crate) fn as_above(&self) -> Option<Above> {
@@ -39,17 +39,20 @@ impl ResourceRecord {
     }
 
     /// Returns true if a follower has yet to follow this change, given that it is a later one.
-    pub(crate) fn succeeds_with(&self, own: &Own, change: &TemplateChange) -> bool {
-        let Some(succession) = &change.succession else { return false };
+    pub(crate) fn must_follow(&self, own: &OwnFields, change: &TemplateChange) -> bool {
+        let Some(follower_change) = &change.follower_change else { return false };
         own.plan.as_ref() == Some(&change.template)
-            || succession.pattern.as_ref().is_some_and(|it| own.yields_to(self.name.as_str(), it))
+            || follower_change
+                .pattern
+                .as_ref()
+                .is_some_and(|it| own.yields_to(self.name.as_str(), it))
     }
 }
 
 /// A follower after a template change.
 #[derive(Debug)]
 pub(crate) struct Followed {
-    pub own: Own,
+    pub own: OwnFields,
     /// The new spec, if it differs.
     pub spec: Option<Arc<ResourceSpec>>,
     /// True if the follower takes the version of the change.
@@ -77,28 +80,28 @@ impl State {
     }
 
     /// Computes the state of a follower after a change that it has missed.
-    pub(crate) fn follow_succession(
+    pub(crate) fn apply_follower_change(
         &self,
         record: &ResourceRecord,
         number: u64,
         change: &TemplateChange,
     ) -> Option<Followed> {
-        let (before, succession) = (record.own()?, change.succession.as_ref()?);
+        let (before, follower_change) = (record.own()?, change.follower_change.as_ref()?);
         // The changes of one edit have the same version, and take effect together.
         let at_change = |template: &ResourceName| {
             let later = self.records.template_changes.range(number + 1..).map(|(_, it)| it);
             let mut later =
                 later.filter(|it| it.template == *template && it.version > change.version);
-            match later.find_map(|it| it.succession.as_ref()) {
+            match later.find_map(|it| it.follower_change.as_ref()) {
                 Some(next) => next.before.clone().unwrap_or_default(),
                 None => self.full_definition(template),
             }
         };
 
-        let mut own = Own { followed: number, ..before.clone() };
+        let mut own = OwnFields { followed: number, ..before.clone() };
         let above =
-            succession.pattern.as_ref().filter(|it| own.yields_to(record.name.as_str(), it));
-        if !succession.is_deleted {
+            follower_change.pattern.as_ref().filter(|it| own.yields_to(record.name.as_str(), it));
+        if !follower_change.is_deleted {
             own.above = above.map(|it| (change.template.clone(), it.clone())).or(own.above);
             // The edit was reviewed, so the result is valid.
             let spec = own.definition.inheriting(&own.inherited(at_change)).resolve().ok();
@@ -107,7 +110,7 @@ impl State {
         }
 
         if above.is_some() {
-            own.above.clone_from(&succession.heir);
+            own.above.clone_from(&follower_change.heir);
         }
         own.plan.take_if(|plan| *plan == change.template);
         let pinned = own.definition.pinned_to(&record.spec, &own.inherited(at_change));

@@ -18,13 +18,13 @@ pub(crate) mod check;
 pub(crate) mod current;
 pub(crate) mod index;
 pub(crate) mod inherit;
-mod own;
+mod own_fields;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use own::{Above, Edits, Own, Succession};
+pub(crate) use own_fields::{Above, Edits, FollowerChange, OwnFields};
 
 use crate::caps;
 use crate::model::level::{LEVEL_EDITS, LEVEL_FAIRNESS};
@@ -73,9 +73,9 @@ pub struct TemplateChange {
     pub(crate) heir: Option<NamePattern>,
     /// Present if the change is for followers instead of instances. `pattern` then matches all of
     /// them, `spec` is `None`, and `version` is their new one.
-    pub(crate) succession: Option<Box<Succession>>,
+    pub(crate) follower_change: Option<Box<FollowerChange>>,
 }
 stored!(TemplateChange: [template, pattern, spec] version [index, at, periods, sweeps_all, swept] {
     1: heir since LEVEL_FAIRNESS,
-    2: succession since LEVEL_EDITS,
+    2: follower_change since LEVEL_EDITS,
 });

@@ -15,7 +15,7 @@ pub(crate) type Above = (ResourceName, NamePattern);
 
 /// A name's own fields, and the templates that supply the others.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Own {
+pub(crate) struct OwnFields {
     pub definition: Arc<Definition>,
     /// The template with the longest matching prefix.
     pub above: Option<Above>,
@@ -25,11 +25,11 @@ pub(crate) struct Own {
     /// The number of the last edit of this name.
     pub edited: u64,
 }
-stored!(Own: [definition, above] followed [edited] { 1: plan since LEVEL_EDITS });
+stored!(OwnFields: [definition, above] followed [edited] { 1: plan since LEVEL_EDITS });
 
-/// The part of a template change that makes it one for followers instead of instances.
+/// The part of a template change that followers need. A change that has it does not apply to instances.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Succession {
+pub(crate) struct FollowerChange {
     /// The template's `match`; `None` for a plan.
     pub pattern: Option<NamePattern>,
     /// Its previous definition, with all that it inherited; `None` if it is new.
@@ -52,7 +52,7 @@ pub(crate) struct Edits {
     pub deleted_version: u64,
 }
 
-impl Own {
+impl OwnFields {
     pub fn lineage(&self) -> Lineage {
         let above = self.above.as_ref().map(|(name, _)| name.clone());
         Lineage { own: self.definition.clone(), plan: self.plan.clone(), above }

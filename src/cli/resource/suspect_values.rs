@@ -7,25 +7,25 @@ use crate::document::amounts;
 use crate::document::relaxed::Mismatch;
 use crate::exit::{Exit, Failed};
 
-/// A value that is accepted only if it is stored.
+/// A value that is accepted only if the stored definition already has it.
 #[derive(Debug)]
-pub struct Doubt {
+pub struct SuspectValue {
     /// The path of the value in the response of a read.
     pub path: Vec<String>,
     pub value: Value,
     pub error: String,
 }
 
-impl Doubt {
+impl SuspectValue {
     pub fn new(mismatch: Mismatch, value: impl Into<Value>) -> Self {
         Self { error: mismatch.to_string(), path: mismatch.path, value: value.into() }
     }
 }
 
 /// Fails for the first value that `stored` lacks.
-pub fn check(doubts: &[Doubt], stored: &Value) -> Result<(), Failed> {
-    match doubts.iter().find(|it| amounts::at(stored, &it.path) != Some(&it.value)) {
-        Some(doubt) => Err(Failed::new(Exit::Usage, doubt.error.clone())),
+pub fn check(suspects: &[SuspectValue], stored: &Value) -> Result<(), Failed> {
+    match suspects.iter().find(|it| amounts::at(stored, &it.path) != Some(&it.value)) {
+        Some(suspect) => Err(Failed::new(Exit::Usage, suspect.error.clone())),
         None => Ok(()),
     }
 }

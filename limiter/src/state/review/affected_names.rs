@@ -1,10 +1,10 @@
-//! The templates, followers and instances that an edit of a template reaches.
+//! The templates, followers and instances that an edit of a template affects.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::loss::Discards;
+use super::loss::DiscardPolicy;
 use super::scope::{check_member, check_prices};
 use super::{Review, resolve};
 use crate::caps;
@@ -18,51 +18,51 @@ use crate::model::outcome::Refusal;
 use crate::model::spec::{InvalidResource, ResourceSpec};
 use crate::state::State;
 use crate::state::resource::ResourceRecord;
-use crate::state::templates::{Above, Own};
+use crate::state::templates::{Above, OwnFields};
 
-/// The effects of an edit of a template, and the progress of their review.
+/// The names that an edit of a template affects, and the progress of their review.
 #[derive(Debug)]
-pub(crate) struct Reach {
+pub(crate) struct AffectedNames {
     pub template: ResourceName,
     /// The templates that change, by name. A deleted one is not among them.
-    pub successors: BTreeMap<ResourceName, Successor>,
+    pub templates: BTreeMap<ResourceName, EditedTemplate>,
     /// The prefix of the followers that may be affected.
     prefix: String,
     pattern: Option<NamePattern>,
     /// For a deletion: the enclosing template, if any.
     heir: Option<Above>,
-    /// True if an instance may lose something. Otherwise only followers are examined.
+    /// True if an instance may lose usage or a pause. Otherwise only followers are examined.
     has_instances: bool,
-    discards: Discards,
+    discards: DiscardPolicy,
     scope: BudgetScope,
     /// The last name that was examined.
     after: Option<ResourceName>,
     loss: Option<Loss>,
     /// Recent followers with their new specs. The members of a plan mostly have the same own fields.
-    known: Vec<(Own, Arc<ResourceSpec>)>,
+    known: Vec<(OwnFields, Arc<ResourceSpec>)>,
 }
 
 /// A template after an edit.
 #[derive(Debug)]
-pub(crate) struct Successor {
-    pub own: Own,
+pub(crate) struct EditedTemplate {
+    pub own: OwnFields,
     pub spec: Arc<ResourceSpec>,
-    /// Its definition with all that it inherits, before and after.
+    /// Its definition with the inherited fields, before and after the edit.
     pub before: Option<Arc<Definition>>,
     pub after: Arc<Definition>,
 }
 
-/// The size of [`Reach::known`].
+/// The size of [`AffectedNames::known`].
 const KNOWN_MAX: usize = 8;
 
-impl Reach {
+impl AffectedNames {
     fn is_delete(&self) -> bool {
-        !self.successors.contains_key(&self.template)
+        !self.templates.contains_key(&self.template)
     }
 
     /// The template that will be above a name or a prefix, in place of `above`.
     fn above(&self, name: &str, above: Option<Above>) -> Option<Above> {
-        let own = Own { above, ..Own::default() };
+        let own = OwnFields { above, ..OwnFields::default() };
         match self.pattern.as_ref().filter(|pattern| own.yields_to(name, pattern)) {
             Some(_) if self.is_delete() => self.heir.clone(),
             Some(pattern) => Some((self.template.clone(), pattern.clone())),
@@ -71,24 +71,24 @@ impl Reach {
     }
 
     fn definition(&self, state: &State, template: &ResourceName) -> Arc<Definition> {
-        let changed = self.successors.get(template);
+        let changed = self.templates.get(template);
         changed.map_or_else(|| state.full_definition(template), |it| it.after.clone())
     }
 }
 
 impl State {
-    /// Computes the templates after an edit of one. O(templates under it).
-    pub(super) fn reach_of(
+    /// Computes the new state of an edited template, and of those nested in it. O(nested templates).
+    pub(super) fn affected_names(
         &self,
         edit: &Edit,
         pattern: Option<&NamePattern>,
         review: &Review,
-        discards: Discards,
-    ) -> Result<Reach, Refusal> {
+        discards: DiscardPolicy,
+    ) -> Result<AffectedNames, Refusal> {
         let (template, heir) = (&edit.resource, pattern.and_then(|it| self.heir_of(it)));
-        let mut reach = Reach {
+        let mut affected = AffectedNames {
             template: template.clone(),
-            successors: BTreeMap::new(),
+            templates: BTreeMap::new(),
             prefix: pattern.map(|it| it.prefix().to_owned()).unwrap_or_default(),
             pattern: pattern.cloned(),
             heir: heir.and_then(|heir| heir.as_above()),
@@ -103,59 +103,60 @@ impl State {
             let before = (!review.creates).then(|| self.full_definition(template));
             let after =
                 Arc::new(own.definition.inheriting(&own.inherited(|it| self.full_definition(it))));
-            let successor =
-                Successor { own: own.clone(), spec: result.spec.clone(), before, after };
-            reach.successors.insert(template.clone(), successor);
+            let edited_template =
+                EditedTemplate { own: own.clone(), spec: result.spec.clone(), before, after };
+            affected.templates.insert(template.clone(), edited_template);
         }
-        let Some(pattern) = pattern else { return Ok(reach) };
+        let Some(pattern) = pattern else { return Ok(affected) };
 
         // An enclosing template comes before those under it.
         let nested = self.indexes.templates.under(pattern.prefix());
         let nested = nested.filter_map(|id| self.records.resources.get(id));
         for record in nested.filter(|record| record.name != *template) {
-            let successor = self.successor(&reach, record).map_err(|bad| conflict(record, &bad))?;
-            if let Some(successor) = &successor {
-                check_prices(&reach.scope, &record.spec, &successor.spec)?;
+            let edited_template =
+                self.edited_template(&affected, record).map_err(|bad| conflict(record, &bad))?;
+            if let Some(edited_template) = &edited_template {
+                check_prices(&affected.scope, &record.spec, &edited_template.spec)?;
             }
-            reach.successors.extend(successor.map(|it| (record.name.clone(), it)));
+            affected.templates.extend(edited_template.map(|it| (record.name.clone(), it)));
         }
 
         let spec_of = |name| self.template_named(name).map(|record| &*record.spec);
         let loses = |before: Option<&ResourceSpec>, after| {
-            before.is_some_and(|before| reach.discards.may_lose(before, after, self.level()))
+            before.is_some_and(|before| affected.discards.may_lose(before, after, self.level()))
         };
         let heir = heir.map(|heir| &*heir.spec);
-        reach.has_instances = !matches!(reach.discards, Discards::All)
-            && ((reach.is_delete() && heir.is_none_or(|heir| loses(spec_of(template), heir)))
-                || reach
-                    .successors
+        affected.has_instances = !matches!(affected.discards, DiscardPolicy::All)
+            && ((affected.is_delete() && heir.is_none_or(|heir| loses(spec_of(template), heir)))
+                || affected
+                    .templates
                     .iter()
                     .any(|(name, it)| loses(spec_of(name).or(heir), &it.spec)));
-        if reach.successors.keys().any(|name| self.indexes.own.members.contains_key(name)) {
-            reach.prefix.clear();
+        if affected.templates.keys().any(|name| self.indexes.own.members.contains_key(name)) {
+            affected.prefix.clear();
         }
-        Ok(reach)
+        Ok(affected)
     }
 
-    /// Computes a nested template after an edit of one above it, unless it stays as it is.
-    fn successor(
+    /// Computes a nested template after an edit of an enclosing one; `None` if it is unchanged.
+    fn edited_template(
         &self,
-        reach: &Reach,
+        affected: &AffectedNames,
         record: &ResourceRecord,
-    ) -> Result<Option<Successor>, InvalidResource> {
+    ) -> Result<Option<EditedTemplate>, InvalidResource> {
         let Some((old, pattern)) = record.own().zip(record.pattern()) else { return Ok(None) };
         let mut own =
-            Own { above: reach.above(pattern.prefix(), old.above.clone()), ..old.clone() };
+            OwnFields { above: affected.above(pattern.prefix(), old.above.clone()), ..old.clone() };
         let parent = own.above.as_ref().map(|(name, _)| name);
-        if own.above == old.above && parent.is_none_or(|it| !reach.successors.contains_key(it)) {
+        if own.above == old.above && parent.is_none_or(|it| !affected.templates.contains_key(it)) {
             return Ok(None);
         }
 
         let before = self.full_definition(&record.name);
-        let inherited = own.inherited(|template| reach.definition(self, template));
-        if reach.is_delete() && own.above != old.above {
+        let inherited = own.inherited(|template| affected.definition(self, template));
+        if affected.is_delete() && own.above != old.above {
             // It takes over the fields of the deleted template.
-            let deleted = self.template_named(&reach.template).map(ResourceRecord::definition);
+            let deleted = self.template_named(&affected.template).map(ResourceRecord::definition);
             let folded = own.definition.inheriting(&deleted.unwrap_or_default());
             let is_exact = folded.inheriting(&inherited) == *before;
             own.definition = if is_exact { Arc::new(folded) } else { before.clone() };
@@ -167,30 +168,31 @@ impl State {
         let spec = Arc::new(resolve(&own, &inherited)?);
         self.check_calendars(&spec)?;
         own.definition.check_pace(&record.spec, &spec)?;
-        Ok(Some(Successor { own, spec, before: Some(before), after }))
+        Ok(Some(EditedTemplate { own, spec, before: Some(before), after }))
     }
 
-    /// Examines up to `max` more of the names that an edit reaches. Returns true after the last one.
+    /// Examines up to `max` more of the names that an edit affects. Returns true after the last one.
     ///
     /// # Errors
     /// The refusal that the edit would get.
     pub fn continue_review(&self, review: &mut Review, max: usize) -> Result<bool, Refusal> {
-        let Some(reach) = &mut review.reach else { return Ok(true) };
-        let names = match reach.has_instances {
+        let Some(affected) = &mut review.affected else { return Ok(true) };
+        let names = match affected.has_instances {
             true => &self.indexes.names,
             // The followers of a deleted template keep their specs.
-            false if reach.is_delete() => return Ok(true),
-            false if reach.pattern.is_none() && self.members(&reach.template) == 0 => {
+            false if affected.is_delete() => return Ok(true),
+            false if affected.pattern.is_none() && self.members(&affected.template) == 0 => {
                 return Ok(true);
             }
             false => &self.indexes.own.followers,
         };
-        let from = reach.after.as_ref().map_or(Bound::Unbounded, |it| Bound::Excluded(it.as_str()));
-        let prefix = reach.prefix.clone();
+        let from =
+            affected.after.as_ref().map_or(Bound::Unbounded, |it| Bound::Excluded(it.as_str()));
+        let prefix = affected.prefix.clone();
         let piece: Vec<_> = under(names, &prefix, from).take(max).collect();
-        piece.iter().try_for_each(|(_, id)| self.examine(reach, **id))?;
-        reach.after = piece.last().map(|(name, _)| (*name).clone());
-        if piece.len() == max { Ok(false) } else { reach.finish().map(|()| true) }
+        piece.iter().try_for_each(|(_, id)| self.examine(affected, **id))?;
+        affected.after = piece.last().map(|(name, _)| (*name).clone());
+        if piece.len() == max { Ok(false) } else { affected.finish().map(|()| true) }
     }
 
     /// Completes a review within a log entry. `reviewed` is the number of the last edit that an earlier
@@ -201,7 +203,7 @@ impl State {
         reviewed: Option<u64>,
     ) -> Result<(), Refusal> {
         let max = caps::REVIEWED_PER_COMMAND_MAX;
-        let Some((reach, reviewed)) = review.reach.as_mut().zip(reviewed) else {
+        let Some((affected, reviewed)) = review.affected.as_mut().zip(reviewed) else {
             return if self.continue_review(review, max)? {
                 Ok(())
             } else {
@@ -213,58 +215,58 @@ impl State {
         let mut records = since.iter().filter_map(|id| self.records.resources.get(*id));
         if since.len() == max
             || self.records.meta.edits.last_delete > reviewed
-            || records.any(|record| self.interferes(reach, record))
+            || records.any(|record| self.invalidates_review(affected, record))
         {
             return Err(Refusal::Unreviewed);
         }
-        since.into_iter().try_for_each(|id| self.examine(reach, id))?;
-        reach.finish()
+        since.into_iter().try_for_each(|id| self.examine(affected, id))?;
+        affected.finish()
     }
 
-    /// Returns true for a template whose own edit may have changed a name that the review has passed.
-    fn interferes(&self, reach: &Reach, record: &ResourceRecord) -> bool {
+    /// Returns true for a template whose own edit may have changed a name that the review has already examined.
+    fn invalidates_review(&self, affected: &AffectedNames, record: &ResourceRecord) -> bool {
         let prefix = record.pattern().map_or("", NamePattern::prefix);
         let mut plans =
             self.indexes.own.members.keys().filter_map(|name| self.template_named(name));
         record.name.is_template()
-            && (prefix.starts_with(&reach.prefix)
-                || reach.prefix.starts_with(prefix)
+            && (prefix.starts_with(&affected.prefix)
+                || affected.prefix.starts_with(prefix)
                 || plans
                     .any(|plan| plan.pattern().is_some_and(|it| it.prefix().starts_with(prefix))))
     }
 
     /// Checks one instance or follower, and adds its loss to the review.
-    fn examine(&self, reach: &mut Reach, id: ResourceId) -> Result<(), Refusal> {
+    fn examine(&self, affected: &mut AffectedNames, id: ResourceId) -> Result<(), Refusal> {
         let Some(record) = self.current(id).filter(|it| !it.name.is_template()) else {
             return Ok(());
         };
         let spec = match (record.instance(), record.own()) {
             (Some(instance), _) => {
                 let own = Some((instance.template.clone(), instance.pattern.clone()));
-                reach.above(record.name.as_str(), own).and_then(|(template, _)| {
-                    let changed = reach.successors.get(&template).map(|it| it.spec.clone());
+                affected.above(record.name.as_str(), own).and_then(|(template, _)| {
+                    let changed = affected.templates.get(&template).map(|it| it.spec.clone());
                     changed.or_else(|| Some(self.template_named(&template)?.spec.clone()))
                 })
             }
-            (None, Some(own)) if !reach.is_delete() => {
+            (None, Some(own)) if !affected.is_delete() => {
                 let invalid = |bad| conflict(&record, &bad);
-                let spec = self.follower_spec(reach, &record, own);
-                let is_reached =
-                    own.plan.as_ref().is_some_and(|it| reach.successors.contains_key(it));
-                if is_reached {
-                    check_member(&reach.scope, &record, spec.as_ref().unwrap_or(&record.spec))?;
+                let spec = self.follower_spec(affected, &record, own);
+                let is_plan_edited =
+                    own.plan.as_ref().is_some_and(|it| affected.templates.contains_key(it));
+                if is_plan_edited {
+                    check_member(&affected.scope, &record, spec.as_ref().unwrap_or(&record.spec))?;
                 }
                 let spec = spec.map_err(invalid)?;
-                check_prices(&reach.scope, &record.spec, &spec)?;
+                check_prices(&affected.scope, &record.spec, &spec)?;
                 own.definition.check_pace(&record.spec, &spec).map_err(invalid)?;
                 Some(spec)
             }
             (None, _) => return Ok(()),
         };
-        if let Some(loss) = self.loss(&record, spec.as_deref(), &reach.discards) {
-            match &mut reach.loss {
+        if let Some(loss) = self.loss(&record, spec.as_deref(), &affected.discards) {
+            match &mut affected.loss {
                 Some(first) => first.others += 1,
-                None => reach.loss = Some(loss),
+                None => affected.loss = Some(loss),
             }
         }
         Ok(())
@@ -272,28 +274,28 @@ impl State {
 
     fn follower_spec(
         &self,
-        reach: &mut Reach,
+        affected: &mut AffectedNames,
         record: &ResourceRecord,
-        own: &Own,
+        own: &OwnFields,
     ) -> Result<Arc<ResourceSpec>, InvalidResource> {
-        let above = reach.above(record.name.as_str(), own.above.clone());
-        let own = Own { above, followed: 0, edited: 0, ..own.clone() };
+        let above = affected.above(record.name.as_str(), own.above.clone());
+        let own = OwnFields { above, followed: 0, edited: 0, ..own.clone() };
         let mut parents = own.plan.iter().chain(own.above.iter().map(|(name, _)| name));
-        if !parents.any(|name| reach.successors.contains_key(name)) {
+        if !parents.any(|name| affected.templates.contains_key(name)) {
             return Ok(record.spec.clone());
         }
-        if let Some((_, spec)) = reach.known.iter().find(|(known, _)| *known == own) {
+        if let Some((_, spec)) = affected.known.iter().find(|(known, _)| *known == own) {
             return Ok(spec.clone());
         }
-        let spec = Arc::new(resolve(&own, &own.inherited(|it| reach.definition(self, it)))?);
+        let spec = Arc::new(resolve(&own, &own.inherited(|it| affected.definition(self, it)))?);
         self.check_calendars(&spec)?;
-        reach.known.truncate(KNOWN_MAX - 1);
-        reach.known.insert(0, (own, spec.clone()));
+        affected.known.truncate(KNOWN_MAX - 1);
+        affected.known.insert(0, (own, spec.clone()));
         Ok(spec)
     }
 }
 
-impl Reach {
+impl AffectedNames {
     fn finish(&mut self) -> Result<(), Refusal> {
         self.loss.take().map_or(Ok(()), |loss| Err(Refusal::UsageLoss(loss.into())))
     }
