@@ -31,7 +31,7 @@ const FETCH_MODE: &str = "sec-fetch-mode";
 
 /// The longest wait without `--wait`.
 const WAIT: Duration = Duration::from_secs(10 * 60);
-/// That `fetch` fails after five minutes without a response. This leaves a minute for the upstream.
+/// The `fetch` of Node.js fails after five minutes without a response. This leaves a minute for the upstream.
 const FETCH_WAIT: Duration = Duration::from_secs(4 * 60);
 
 #[derive(Debug)]

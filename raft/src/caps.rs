@@ -239,8 +239,8 @@ pub const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(25);
 /// command. Two keepalive intervals, so that it includes every follower with a waiting request.
 pub const FORWARDER_TIME: Duration = KEEPALIVE_INTERVAL.saturating_mul(2);
 
-/// The same after a read, which needs only the commits so far. It is short, so that a readiness probe
-/// does not count as a client until the next one.
+/// Like [`FORWARDER_TIME`], after a read, which needs only the commits so far. It is short, so that a
+/// readiness probe does not count as a client until the next one.
 pub const READER_TIME: Duration = Duration::from_millis(100);
 
 /// Appends wait while this much is not yet synced, which bounds the memory behind a hung disk.

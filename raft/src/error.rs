@@ -147,7 +147,7 @@ pub enum SubmitError {
     /// The command needs a feature level that a member does not support.
     #[error("a member of the group runs a version that does not support this feature")]
     FeatureNotEnabled {
-        /// That member, if known.
+        /// The member with the older version, if known.
         behind: Option<NodeId>,
     },
 }

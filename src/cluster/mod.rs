@@ -93,7 +93,7 @@ pub enum Refused {
          retry"
     )]
     OtherTiming {
-        /// Those nodes.
+        /// The nodes with the other timing.
         nodes: Vec<NodeId>,
         /// Their round-trip time.
         theirs: u64,
@@ -126,7 +126,7 @@ pub enum Refused {
         region: String,
         /// Its nodes.
         nodes: Vec<NodeId>,
-        /// Those that respond with its data.
+        /// The nodes that respond with its data.
         survivors: Vec<NodeId>,
         /// The procedure that keeps that data.
         recovery: String,

@@ -14,7 +14,7 @@ use super::problem::Failure;
 const MARGIN_DIVISOR: u32 = 4;
 const MARGIN_MAX: Duration = Duration::from_secs(1);
 
-/// A request extension: the request's connection has waited for a turn since this time.
+/// A request extension: the request's connection has waited for admission since this time.
 #[derive(Debug, Clone, Copy)]
 pub struct HasWaited(pub Instant);
 
@@ -24,7 +24,7 @@ pub struct Delivery {
     /// The time by which the response should be sent.
     pub answer_by: Option<Instant>,
     pub cancel: Option<Cancel>,
-    /// The turn of the request's connection counts as the request's.
+    /// The admission of the request's connection counts as the request's.
     pub has_waited: bool,
 }
 

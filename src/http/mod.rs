@@ -84,7 +84,7 @@ async fn annotate(State(service): State<Service>, mut request: Request, next: Ne
 
 /// Renders a failure as a problem, and adds the headers that name this node and the leader.
 fn finish(service: &Service, mut response: Response, request_id: &str) -> Response {
-    service.turns().count_response();
+    service.admission_control().count_response();
     if let Some(quotas) = response.extensions().get::<Failure>().and_then(|it| it.quotas.clone()) {
         rate_limit::insert(response.headers_mut(), &mut text::Text::new(), &quotas);
     }

@@ -148,7 +148,7 @@ impl Failure {
         Self::busy(detail)
     }
 
-    /// Builds the 429 for an acquire whose turn has not come. Its connection closes, because a node can
+    /// Builds the 429 for an acquire that was not admitted in time. Its connection closes, because a node can
     /// leave only a new connection unread.
     pub fn shed(Shed { retry_after }: Shed) -> Self {
         let detail = "This node is overloaded, and the acquire's turn did not come in time. The request \

@@ -192,7 +192,7 @@ pub fn own_notices(node: &Node, region: &Group) -> Vec<Notice> {
     }
     let first = node.options.first_certificate_expiry();
     found.extend(first.and_then(|at_ms| notices::of_certificate(region.node(), at_ms, now_ms)));
-    found.extend(node.turns.report.notice(region.node()));
+    found.extend(node.admission_control.report.notice(region.node()));
     found
 }
 

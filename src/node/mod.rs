@@ -61,7 +61,7 @@ use access::AtStart;
 use candidacy::Candidacy;
 use changes::Changes;
 use holders::Holders;
-use overload::Turns;
+use overload::AdmissionControl;
 use regions::{Regions, address};
 use slow_reads::SlowReadQueue;
 
@@ -103,7 +103,7 @@ pub struct Node {
     pub metrics: Metrics,
     pub fast: FastCounters,
     pub relayed: RelayedGrants,
-    pub turns: Arc<Turns>,
+    pub admission_control: Arc<AdmissionControl>,
     pub stalls: stalls::Stalls,
     /// Permits for event streams.
     pub event_streams: Arc<Semaphore>,
@@ -165,7 +165,7 @@ impl Node {
             metrics: Metrics::default(),
             fast: FastCounters::default(),
             relayed: RelayedGrants::default(),
-            turns: Arc::default(),
+            admission_control: Arc::default(),
             stalls: stalls::Stalls::default(),
             event_streams: Arc::new(Semaphore::new(EVENT_STREAMS_MAX as usize)),
             changes: Changes::default(),

@@ -1,7 +1,7 @@
 //! Runs slow reads one at a time on the blocking pool.
 //!
 //! A read locks the state for one chunk of [`PIECE`] items at a time, so it never delays a log
-//! entry for long. Each read is followed by a pause [`RESTS`] times as long, which limits all
+//! entry for long. Each read is followed by a pause [`PAUSE_FACTOR`] times as long, which limits all
 //! readers together to a quarter of one core.
 
 use std::sync::Arc;
@@ -15,14 +15,14 @@ pub const PIECE: usize = 64;
 /// Maximum number of queued and running reads.
 pub const READS_MAX: usize = 64;
 /// Length of the pause after a read, as a multiple of its duration.
-const RESTS: u32 = 3;
+const PAUSE_FACTOR: u32 = 3;
 
 /// A bounded FIFO queue of slow reads.
 #[derive(Debug)]
 pub struct SlowReadQueue {
     places: Semaphore,
-    turn: Arc<Semaphore>,
-    least_rest: Duration,
+    running: Arc<Semaphore>,
+    min_pause: Duration,
 }
 
 /// The reason why a read did not complete.
@@ -36,10 +36,10 @@ pub enum NotRead {
 }
 
 impl SlowReadQueue {
-    /// Creates a queue that pauses at least `least_rest` after each read, because sending a result
+    /// Creates a queue that pauses at least `min_pause` after each read, because sending a result
     /// can cost more than reading it.
-    pub fn new(least_rest: Duration) -> Self {
-        Self { places: Semaphore::new(READS_MAX), turn: Arc::new(Semaphore::new(1)), least_rest }
+    pub fn new(min_pause: Duration) -> Self {
+        Self { places: Semaphore::new(READS_MAX), running: Arc::new(Semaphore::new(1)), min_pause }
     }
 
     /// Runs a read. Dropping the future cancels a queued read; one that has started runs to
@@ -50,10 +50,11 @@ impl SlowReadQueue {
     ) -> Result<T, NotRead> {
         let _place = self.places.try_acquire().map_err(|_full| NotRead::Busy)?;
         // The semaphore is never closed.
-        let turn = Arc::clone(&self.turn).acquire_owned().await.map_err(|_closed| NotRead::Died)?;
-        let least_rest = self.least_rest;
+        let permit =
+            Arc::clone(&self.running).acquire_owned().await.map_err(|_closed| NotRead::Died)?;
+        let min_pause = self.min_pause;
         let reading = tokio::task::spawn_blocking(move || {
-            let _resting = Resting { turn: Some(turn), since: Instant::now(), least_rest };
+            let _guard = PauseGuard { permit: Some(permit), since: Instant::now(), min_pause };
             read()
         });
         reading.await.map_err(|_panicked| NotRead::Died)
@@ -61,19 +62,19 @@ impl SlowReadQueue {
 }
 
 /// Lets the next read start after the pause, even if this one panicked.
-struct Resting {
-    turn: Option<OwnedSemaphorePermit>,
+struct PauseGuard {
+    permit: Option<OwnedSemaphorePermit>,
     since: Instant,
-    least_rest: Duration,
+    min_pause: Duration,
 }
 
-impl Drop for Resting {
+impl Drop for PauseGuard {
     fn drop(&mut self) {
-        let rest = (self.since.elapsed() * RESTS).max(self.least_rest);
-        let turn = self.turn.take();
+        let pause = (self.since.elapsed() * PAUSE_FACTOR).max(self.min_pause);
+        let permit = self.permit.take();
         Handle::current().spawn(async move {
-            tokio::time::sleep(rest).await;
-            drop(turn);
+            tokio::time::sleep(pause).await;
+            drop(permit);
         });
     }
 }
@@ -129,7 +130,7 @@ mod tests {
         let aside = SlowReadQueue::new(Duration::ZERO);
         let ended = aside.run(move || (std::thread::sleep(read), Instant::now()).1).await.unwrap();
         let begun = aside.run(Instant::now).await.unwrap();
-        assert!(begun.duration_since(ended) >= read * RESTS);
+        assert!(begun.duration_since(ended) >= read * PAUSE_FACTOR);
 
         let short = SlowReadQueue::new(read);
         let ended = short.run(Instant::now).await.unwrap();

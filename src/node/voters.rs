@@ -7,7 +7,7 @@ use ratequeue_raft::NodeId;
 
 /// Global voters in a cluster of one region.
 pub const VOTERS_OF_ONE_REGION: usize = 3;
-/// The same if the region has at least this many nodes.
+/// Global voters in such a cluster if the region has at least this many nodes.
 pub const VOTERS_OF_LARGE_REGION: usize = 5;
 
 /// With this many regions, as many nodes of each vote. Five of nine voters are then left after the loss

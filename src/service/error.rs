@@ -47,7 +47,7 @@ pub enum Cause {
     /// The group could not decide. [`SubmitError`] tells whether the command may have taken effect.
     #[error("{0}")]
     Unavailable(SubmitError),
-    /// The turn of an acquire did not come in time. It had no effect.
+    /// An acquire was not admitted in time. It had no effect.
     #[error("this node is overloaded")]
     Shed(Shed),
     #[error("this node has not joined a cluster")]

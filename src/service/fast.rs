@@ -54,7 +54,7 @@ impl Permit {
     /// client, and the permission that it needs for a lease that is not its own.
     ///
     /// # Errors
-    /// Those of `request`, or the group is unavailable.
+    /// `request` has failed, or the group is unavailable.
     pub async fn run<T, F>(
         self,
         node: &Node,

@@ -63,7 +63,7 @@ pub use templates::template_view;
 pub use usage::UsageReport;
 
 use crate::node::Node;
-use crate::node::overload::Turns;
+use crate::node::overload::AdmissionControl;
 use crate::node::peer_calls::ApiCall;
 use relay::RelayReply;
 
@@ -141,8 +141,8 @@ impl Service {
         self.node.options.id
     }
 
-    pub fn turns(&self) -> &Arc<Turns> {
-        &self.node.turns
+    pub fn admission_control(&self) -> &Arc<AdmissionControl> {
+        &self.node.admission_control
     }
 
     /// Returns the URL of a group's leader, if known. The default group is that of this node's

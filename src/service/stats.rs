@@ -149,7 +149,7 @@ impl Service {
                 stats: &node.stats,
                 fast: &node.fast,
                 relayed: &node.relayed,
-                overload: &node.turns.report,
+                overload: &node.admission_control.report,
                 certificates: node.options.certificate_expiries(),
                 cluster,
             })

@@ -20,9 +20,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// The overload of one node.
 #[derive(Debug, Default)]
 pub struct OverloadReport {
-    /// Acquires and new connections that had to wait for a turn.
+    /// Acquires and new connections that had to wait for admission.
     pub delayed: AtomicU64,
-    /// Acquires that were rejected because their turn did not come.
+    /// Acquires that were rejected because they were not admitted in time.
     pub shed: AtomicU64,
     times: Mutex<Times>,
 }

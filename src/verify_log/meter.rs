@@ -164,7 +164,7 @@ impl Meter {
         ))
     }
 
-    /// The same, without the pace.
+    /// Checks a charge against the configured quota, without the pace.
     pub fn check_quota(&mut self, units: u64, reserved: u64, at: LogTime) -> Check {
         self.pass(at);
         let (quota, admitted) = (self.limit.rule.quota(), self.admitted.saturating_add(reserved));

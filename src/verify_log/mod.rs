@@ -399,7 +399,7 @@ impl Verifier {
         }
     }
 
-    /// The same for a lease, which only a manual pause holds back if it has bypassed an outage.
+    /// Checks that no pause forbids the grant of a lease. In a bypass of an outage, only a manual pause does.
     fn check_grant_not_paused(&mut self, decision: &Decision, state: &State) {
         // A manual pause can end before the throttled one, without an event.
         let is_paused_manually = || {

@@ -21,7 +21,7 @@ use super::patience::{OVERLOAD_GRACE, Patience};
 use super::retry::{self, LAST_TRY_MIN, Pause, Retries};
 use super::target::Target;
 use super::timer::Timer;
-use super::waiters::{Queue, Turn, Waiter};
+use super::waiters::{PollKind, Queue, Waiter};
 use super::{Client, ClientError, earmarks, millis};
 use crate::error::{ErrorCode, Problem};
 use crate::lease::{Lease, LeaseState};
@@ -30,7 +30,7 @@ use crate::quota::{self, LimitStatus};
 /// Maximum length of a long poll. The server keeps an unpolled queue position for 15 s, which
 /// leaves time to reach a third node after two have hung.
 const HOLD_MAX: Duration = Duration::from_secs(5);
-/// Length of the long polls that [watch](Turn::Watch) for an outage.
+/// Length of the long polls that [watch](PollKind::Watch) for an outage.
 const WATCH_HOLD: Duration = Duration::from_secs(1);
 /// Minimum interval between polls when long polling is off.
 const POLL_MIN: Duration = Duration::from_millis(50);
@@ -279,11 +279,11 @@ impl Acquisition {
                 sleep(poll_every(&lease).saturating_sub(response.sent.elapsed())).await;
             }
             if !hold_max.is_zero() {
-                let turn = self.next_turn(&mut waiter, &lease).await;
-                (hold, is_shared) = match turn {
-                    Turn::Long => (hold_max, false),
-                    Turn::Watch => (hold_max.min(WATCH_HOLD), false),
-                    Turn::Shared => (Duration::ZERO, true),
+                let poll_kind = self.next_poll_kind(&mut waiter, &lease).await;
+                (hold, is_shared) = match poll_kind {
+                    PollKind::Long => (hold_max, false),
+                    PollKind::Watch => (hold_max.min(WATCH_HOLD), false),
+                    PollKind::Shared => (Duration::ZERO, true),
                 };
             }
         }
@@ -304,7 +304,7 @@ impl Acquisition {
         Ok(())
     }
 
-    async fn next_turn(&self, waiter: &mut Option<Waiter>, lease: &Lease) -> Turn {
+    async fn next_poll_kind(&self, waiter: &mut Option<Waiter>, lease: &Lease) -> PollKind {
         let (Target { client, resources, request, .. }, patience) =
             (&self.target, &self.timer.patience);
         let waiter = waiter.get_or_insert_with(|| {
@@ -312,7 +312,7 @@ impl Acquisition {
             client.waiters.join(Queue { resources, priority: request.priority, lane }, &lease.id)
         });
         let may_watch = patience.outage_after.is_some_and(|window| window < HOLD_MAX);
-        waiter.next_turn(may_watch, patience.wait_left(Instant::now()).max(PARK_MIN)).await
+        waiter.next_poll_kind(may_watch, patience.wait_left(Instant::now()).max(PARK_MIN)).await
     }
 
     /// Sends the acquire once, and records what it may have created.

@@ -11,7 +11,7 @@ use super::cleanup::Cleanups;
 /// Releases that may wait for the end of an outage.
 const RETRIES_MAX: usize = 10_000;
 /// The number of those releases that are sent at once, which bounds their connections.
-const TURNS_MAX: usize = 32;
+const IN_FLIGHT_MAX: usize = 32;
 /// The interval at which a cancellation is repeated while tasks remain.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -31,12 +31,12 @@ pub(super) struct Background {
 #[derive(Debug)]
 pub(super) struct Retrying {
     pub places: Semaphore,
-    pub turns: Semaphore,
+    pub in_flight: Semaphore,
 }
 
 impl Default for Retrying {
     fn default() -> Self {
-        Self { places: Semaphore::new(RETRIES_MAX), turns: Semaphore::new(TURNS_MAX) }
+        Self { places: Semaphore::new(RETRIES_MAX), in_flight: Semaphore::new(IN_FLIGHT_MAX) }
     }
 }
 

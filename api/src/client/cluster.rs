@@ -17,7 +17,7 @@ const SILENT_NODE: Duration = Duration::from_secs(3);
 /// Time allowed for opening the Raft groups, on a machine that starts many nodes at once.
 const OPENING_GROUPS: Duration = Duration::from_secs(20);
 
-/// The same when restoring from a backup, which may be large.
+/// Time allowed for opening the groups from a backup, which may be large.
 const RESTORING_GROUPS: Duration = Duration::from_secs(600);
 /// Time allowed for creating the checkpoint that a copy is made from.
 const COPY_BEGINS_WITHIN: Duration = Duration::from_secs(300);

@@ -139,7 +139,7 @@ impl Ending {
         let rounds = async {
             loop {
                 tokio::time::sleep(ROUND_PAUSE).await;
-                let _turn = retrying.turns.acquire().await;
+                let _permit = retrying.in_flight.acquire().await;
                 let report = self.report.aged(self.began.elapsed());
                 let result = client.release_within(ROUND, &self.id, &report).await;
                 if self.settle(&result) {

@@ -95,7 +95,7 @@ pub(super) fn required_delay(error: &ClientError) -> Duration {
 pub(super) struct Pause {
     /// The delay that the server asked for.
     pub required: Duration,
-    /// The same with backoff and jitter.
+    /// The delay with backoff and jitter.
     pub chosen: Duration,
 }
 

@@ -18,7 +18,7 @@ const HEADS: usize = 32;
 /// The long polls of all queues, and the number beyond which each queue gets only one.
 const LONG_POLLS_MAX: usize = 1_024;
 const LONG_POLLS_MANY: usize = 256;
-/// The [watching](Turn::Watch) polls of all resources, and of one.
+/// The [watching](PollKind::Watch) polls of all resources, and of one.
 const WATCHES_MAX: usize = 32;
 const WATCHES_PER_RESOURCE: usize = 4;
 /// This is below the length of a long poll, so a position survives as many hung nodes.
@@ -38,7 +38,7 @@ type Rank = (String, u64);
 
 /// The kind of a waiter's next poll.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(super) enum PollKind {
     Long,
     /// A long poll that ends soon, so that a hung node is noticed soon.
     Watch,
@@ -66,7 +66,7 @@ pub(super) struct Waiter {
     queue: Queue,
     rank: Rank,
     promoted: Arc<Notify>,
-    turn: Turn,
+    poll_kind: PollKind,
 }
 
 impl Waiters {
@@ -75,7 +75,7 @@ impl Waiters {
         state.joined += 1;
         let rank = (lease.to_owned(), state.joined);
         state.queues.entry(queue.clone()).or_default().insert(rank.clone(), Arc::clone(&promoted));
-        Waiter { waiters: Arc::clone(self), queue, rank, promoted, turn: Turn::Shared }
+        Waiter { waiters: Arc::clone(self), queue, rank, promoted, poll_kind: PollKind::Shared }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -91,18 +91,18 @@ impl Waiters {
 
 impl Waiter {
     /// Waits until the next poll is due, for at most `left`.
-    pub async fn next_turn(&mut self, may_watch: bool, left: Duration) -> Turn {
+    pub async fn next_poll_kind(&mut self, may_watch: bool, left: Duration) -> PollKind {
         let now = Instant::now();
         let due = self.waiters.next_shared_poll(now).min(now + left);
-        while self.claim(may_watch) == Turn::Shared
+        while self.claim(may_watch) == PollKind::Shared
             && timeout_at(due.into(), self.promoted.notified()).await.is_ok()
         {}
-        self.turn
+        self.poll_kind
     }
 
-    fn claim(&mut self, may_watch: bool) -> Turn {
+    fn claim(&mut self, may_watch: bool) -> PollKind {
         let mut state = self.waiters.lock();
-        state.end_turn(self);
+        state.end_poll(self);
         let ranks = state.queues.get(&self.queue).into_iter().flat_map(BTreeMap::keys);
         let long_polls_max = match ranks.take(HEADS).position(|rank| *rank == self.rank) {
             Some(0) => LONG_POLLS_MAX,
@@ -110,26 +110,26 @@ impl Waiter {
             None => 0,
         };
         let watches = state.watches.iter().filter(|it| **it == self.queue.resources);
-        self.turn = if state.long_polls >= long_polls_max {
-            Turn::Shared
+        self.poll_kind = if state.long_polls >= long_polls_max {
+            PollKind::Shared
         } else if may_watch
             && state.watches.len() < WATCHES_MAX
             && watches.count() < WATCHES_PER_RESOURCE
         {
             state.watches.push(self.queue.resources.clone());
-            Turn::Watch
+            PollKind::Watch
         } else {
-            Turn::Long
+            PollKind::Long
         };
-        state.long_polls += usize::from(self.turn != Turn::Shared);
-        self.turn
+        state.long_polls += usize::from(self.poll_kind != PollKind::Shared);
+        self.poll_kind
     }
 }
 
 impl State {
-    fn end_turn(&mut self, waiter: &Waiter) {
-        self.long_polls -= usize::from(waiter.turn != Turn::Shared);
-        if waiter.turn == Turn::Watch
+    fn end_poll(&mut self, waiter: &Waiter) {
+        self.long_polls -= usize::from(waiter.poll_kind != PollKind::Shared);
+        if waiter.poll_kind == PollKind::Watch
             && let Some(at) = self.watches.iter().position(|it| *it == waiter.queue.resources)
         {
             self.watches.swap_remove(at);
@@ -140,7 +140,7 @@ impl State {
 impl Drop for Waiter {
     fn drop(&mut self) {
         let mut state = self.waiters.lock();
-        state.end_turn(self);
+        state.end_poll(self);
         let Some(queue) = state.queues.get_mut(&self.queue) else { return };
         queue.remove(&self.rank);
         // Only these two have gained a claim.
@@ -169,16 +169,16 @@ mod tests {
     async fn the_heads_long_poll_and_the_next_waiter_takes_over_at_once() {
         let waiters = Arc::default();
         let mut queue = join(&waiters, 0, HEADS + 1);
-        let turns: Vec<_> = queue.iter_mut().map(|waiter| waiter.claim(true)).collect();
-        let (watches, others) = turns[..HEADS].split_at(WATCHES_PER_RESOURCE);
-        assert!(watches.iter().all(|turn| *turn == Turn::Watch));
-        assert!(others.iter().all(|turn| *turn == Turn::Long));
+        let kinds: Vec<_> = queue.iter_mut().map(|waiter| waiter.claim(true)).collect();
+        let (watches, others) = kinds[..HEADS].split_at(WATCHES_PER_RESOURCE);
+        assert!(watches.iter().all(|poll_kind| *poll_kind == PollKind::Watch));
+        assert!(others.iter().all(|poll_kind| *poll_kind == PollKind::Long));
 
         let mut parked = queue.pop().unwrap();
-        let mut turn = Box::pin(parked.next_turn(true, SHARED_INTERVAL));
-        assert_eq!((&mut turn).now_or_never(), None);
+        let mut poll_kind = Box::pin(parked.next_poll_kind(true, SHARED_INTERVAL));
+        assert_eq!((&mut poll_kind).now_or_never(), None);
         queue.remove(0);
-        assert_eq!(turn.now_or_never(), Some(Turn::Watch));
+        assert_eq!(poll_kind.now_or_never(), Some(PollKind::Watch));
     }
 
     #[test]
@@ -186,7 +186,7 @@ mod tests {
         let waiters = Arc::default();
         let mut all: Vec<_> = (0..20).flat_map(|lane| join(&waiters, lane, 100)).collect();
         all.extend((20..2_000).flat_map(|lane| join(&waiters, lane, 1)));
-        let polls: Vec<_> = all.iter_mut().map(|it| it.claim(false) == Turn::Long).collect();
+        let polls: Vec<_> = all.iter_mut().map(|it| it.claim(false) == PollKind::Long).collect();
         assert!(polls[2_000]);
         assert_eq!(polls.iter().filter(|is_long| **is_long).count(), LONG_POLLS_MAX);
 

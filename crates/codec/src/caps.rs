@@ -6,7 +6,7 @@ pub const LOG_PAYLOAD_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A checkpoint record with its envelope. At most a quarter of a sled segment (128 KiB), above
 /// which sled moves pages to separate files that need a separate sync.
 pub const RECORD_BYTES_MAX: usize = 128 * 1024;
-/// The same for a header, and for any record without a definition.
+/// The maximum size of a header, and of any record without a definition.
 pub const SMALL_RECORD_BYTES_MAX: usize = 64 * 1024;
 
 /// A forwarded request or its response. Fits a batch with the maximum HTTP body size.

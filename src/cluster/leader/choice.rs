@@ -1,6 +1,6 @@
 //! Chooses the leader of a group from what its nodes report. It does no I/O.
 //!
-//! A place is better if fewer regions are cut off from it, and then if an acquire is quicker on
+//! A place is better if fewer regions are partitioned from it, and then if an acquire is quicker on
 //! average over the regions. An acquire takes the round trip to the leader, and the leader's round
 //! trip to a majority. For example, with eu–us 80 ms, eu–ap 120 ms and us–ap 150 ms:
 //!

@@ -19,7 +19,7 @@ use super::idle::Connection;
 use super::limits::ConnectionPermit;
 use super::server::{Server, Session};
 use super::tls::Accepted;
-use super::{HEAD_TIMEOUT, http1, http2, turn};
+use super::{HEAD_TIMEOUT, admission, http1, http2};
 
 /// The time allowed for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -137,14 +137,14 @@ impl Server {
         let from = stream.peer_addr().ok();
         let (mut waited, mut has_skipped) = (None, false);
         if let Some(service) = self.throttled_service().filter(|_| !is_surplus) {
-            let turn = turn::wait(&mut stream, service);
-            let turn = tokio::select! {
-                turn = Box::pin(tokio::time::timeout(HEAD_TIMEOUT, turn)) => turn,
+            let admitted = admission::wait(&mut stream, service);
+            let result = tokio::select! {
+                result = Box::pin(tokio::time::timeout(HEAD_TIMEOUT, admitted)) => result,
                 () = connection.evicted() => return,
                 _ = closing.wait_for(|closing| *closing) => return,
             };
-            let Ok(Ok(turn)) = turn else { return };
-            (waited, has_skipped) = (turn, turn.is_none());
+            let Ok(Ok(has_waited)) = result else { return };
+            (waited, has_skipped) = (has_waited, has_waited.is_none());
         }
         // This fails if the client has already disconnected.
         if let Err(error) = prepare(&stream) {

@@ -1,6 +1,7 @@
 //! The connection server: accepting, connection limits, timeouts, HTTP/2 and TLS.
 
 pub mod accept;
+pub mod admission;
 pub mod base_path;
 mod head_timer;
 mod http1;
@@ -9,7 +10,6 @@ mod idle;
 mod limits;
 pub mod server;
 pub mod tls;
-pub mod turn;
 mod write_timeout;
 
 use std::time::Duration;

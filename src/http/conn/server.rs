@@ -70,9 +70,9 @@ impl Server {
         let _ = self.routes.set((TowerToHyperService::new(router), service));
     }
 
-    /// Returns the service while it gives out only a limited number of turns.
+    /// Returns the service while its admission control is throttling.
     pub(super) fn throttled_service(&self) -> Option<&Service> {
-        self.routes.get()?.1.as_ref().filter(|service| service.turns().is_throttled())
+        self.routes.get()?.1.as_ref().filter(|service| service.admission_control().is_throttled())
     }
 
     /// Routes a request, or rejects it if the node is starting or the connection is surplus.
@@ -133,11 +133,11 @@ pub struct Session {
     pub client: Option<PresentedCertificate>,
     pub needs_tls: bool,
     pub is_surplus: bool,
-    /// The connection needed no turn while others waited. Keeping it would let a later acquire skip them.
+    /// The connection needed no ticket while others waited. Keeping it would let a later acquire skip them.
     pub has_skipped: bool,
-    /// Set if the connection has had a turn.
+    /// Set if the connection has waited for admission.
     pub waited: Option<HasWaited>,
-    /// The first request takes that turn.
+    /// The first request uses that admission.
     pub is_first: AtomicBool,
 }
 

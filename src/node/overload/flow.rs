@@ -1,4 +1,4 @@
-//! The groups of requests that take turns.
+//! The groups of requests between which admission control shares the node.
 
 use std::fmt;
 use std::hash::BuildHasher;
@@ -7,7 +7,7 @@ use ratequeue_limiter::{KeyId, LaneName, ResourceName};
 
 use super::rotation::Path;
 
-/// Acquires that share their turns.
+/// The acquires of one API key, resource and lane, which share one place in the rotation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Flow {
     pub key: Option<KeyId>,

@@ -1,8 +1,8 @@
-//! The requests that wait for a turn. This type is given its clock, and never blocks.
+//! The requests that wait for admission. This type is given its clock, and never blocks.
 //!
 //! A request costs one or more tokens. The flows receive tokens in rotation, one at a time, and a
-//! request starts when its flow has collected enough. A flow is skipped while it *repeats*: most of
-//! its acquires are being rejected, and enough of them are still undecided.
+//! request starts when its flow has collected enough. A flow is a *retry loop* if most of its
+//! acquires are being rejected. It is then skipped while its undecided acquires fill its window.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -13,39 +13,39 @@ use super::cost::Cost;
 use super::flow::Flow;
 use super::rotation::Rotation;
 
-/// How far a request has been handled.
+/// The progress of a request when it takes its ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     /// It is still in the socket of a new connection.
     Unread,
     Read,
-    /// It has been read after a turn, so it has one token.
+    /// It has been read after its connection was admitted, so it has one token.
     Admitted,
 }
 
-/// Identifies a request in its flow. Those that have been read sort last.
+/// Identifies a request in its flow. Requests that have been read sort last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Arrival {
     is_read: bool,
     number: u64,
 }
 
-/// A flow repeats once it has this many more rejections than grants. It counts up to twice as many.
+/// A flow is a retry loop once it has this many more rejections than grants. The count stops at twice that.
 const REJECTIONS_MIN: u32 = 32;
 /// The time for which a flow's rejections are retained.
-const MEMORY: Duration = Duration::from_secs(1);
+const REJECTION_RETENTION: Duration = Duration::from_secs(1);
 /// The time between two calls of [`Queue::sweep`].
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The most waiting requests of a light flow. Random arrivals below the capacity rarely queue more.
 const LIGHT_MAX: usize = 16;
 /// This many doublings make any window larger than the proposer's queue.
 const DOUBLINGS_MAX: u32 = 10;
-/// No further flow is checked for repeats while this many are known.
+/// No further flow is checked for a retry loop while this many are known.
 const FLOWS_MAX: usize = 4_096;
 
 /// The requests of one flow.
 #[derive(Debug, Default)]
-struct Line {
+struct FlowState {
     waiters: BTreeMap<Arrival, Waiter>,
     /// The tokens collected for the next request.
     tokens: u32,
@@ -53,18 +53,18 @@ struct Line {
     undecided: u32,
     /// The flow is in the rotation.
     is_listed: bool,
-    /// A request has left without a turn since the line was last empty. The oldest requests are then
+    /// A request has left without being admitted since the flow last had no waiters. The oldest requests are then
     /// near their deadlines too, and their responses would come too late. Requests that have been read
     /// go before unread ones, so that the reading is not wasted.
     is_newest_first: bool,
-    repeats: Option<Repeats>,
+    retry_loop: Option<RetryLoop>,
     /// The window is doubled this many times, because commits are slower than it assumes.
     doublings: u32,
     /// A request has started since the last call of [`Queue::widen`].
     has_moved: bool,
     /// The requests that have started between the last two sweeps, and since then.
     started: [u32; 2],
-    /// The sweeps that the line has met. Two enclose its first whole interval.
+    /// The number of sweeps since this state was created. After two, it has measured a full interval.
     sweeps: u8,
 }
 
@@ -75,7 +75,7 @@ struct Waiter {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Repeats {
+struct RetryLoop {
     /// Rejections less grants.
     surplus: u32,
     /// The window applies whatever the decisions are.
@@ -94,7 +94,7 @@ pub struct Decisions {
     pub window: Option<u32>,
 }
 
-impl Line {
+impl FlowState {
     fn next(&self) -> Option<(Arrival, Cost)> {
         let next = if self.is_newest_first {
             self.waiters.last_key_value()
@@ -105,23 +105,23 @@ impl Line {
         next.map(|(arrival, waiter)| (*arrival, waiter.cost))
     }
 
-    /// Returns the most undecided work, if the flow repeats.
+    /// Returns the most undecided work, if the flow is a retry loop.
     fn window(&self) -> Option<u64> {
-        let repeats = self.repeats.filter(|it| it.is_forced || it.surplus >= REJECTIONS_MIN);
-        repeats.map(|repeats| u64::from(repeats.window) << self.doublings)
+        let retry_loop = self.retry_loop.filter(|it| it.is_forced || it.surplus >= REJECTIONS_MIN);
+        retry_loop.map(|it| u64::from(it.window) << self.doublings)
     }
 
-    fn has_room(&self, cost: Cost) -> bool {
+    fn fits_window(&self, cost: Cost) -> bool {
         self.undecided == 0
             || self.window().is_none_or(|window| u64::from(self.undecided + cost.work) <= window)
     }
 
     fn ready(&self) -> Option<(Arrival, Cost)> {
-        self.next().filter(|(_, cost)| self.has_room(*cost))
+        self.next().filter(|(_, cost)| self.fits_window(*cost))
     }
 
     fn is_unused(&self) -> bool {
-        self.waiters.is_empty() && self.undecided == 0 && self.repeats.is_none()
+        self.waiters.is_empty() && self.undecided == 0 && self.retry_loop.is_none()
     }
 }
 
@@ -138,7 +138,7 @@ pub struct Entry {
 pub struct Queue {
     /// The tokens that are left in this round, or `None` while they are unlimited.
     pub tokens: Option<u32>,
-    lines: HashMap<Flow, Line>,
+    flows: HashMap<Flow, FlowState>,
     rotation: Rotation<Flow>,
     /// The flows that their windows have held back since the last call of [`Self::widen`].
     held: BTreeSet<Flow>,
@@ -153,29 +153,29 @@ pub struct Queue {
 impl Queue {
     /// Returns false while no request would have to wait.
     pub fn is_engaged(&self) -> bool {
-        self.tokens.is_some() || !self.lines.is_empty()
+        self.tokens.is_some() || !self.flows.is_empty()
     }
 
     /// Returns true if the requests of this flow must enter the queue.
     pub fn applies_to(&self, flow: &Flow) -> bool {
-        self.tokens.is_some() || self.lines.contains_key(flow)
+        self.tokens.is_some() || self.flows.contains_key(flow)
     }
 
-    pub fn repeats(&self, flow: &Flow) -> bool {
-        self.lines.get(flow).is_some_and(|line| line.window().is_some())
+    pub fn is_retry_loop(&self, flow: &Flow) -> bool {
+        self.flows.get(flow).is_some_and(|state| state.window().is_some())
     }
 
-    /// Returns true if the requests of a flow are many, or are missing their turns.
+    /// Returns true if the requests of a flow are many, or are not being admitted in time.
     pub fn is_heavy(&self, flow: &Flow) -> bool {
-        self.lines
+        self.flows
             .get(flow)
-            .is_some_and(|line| line.is_newest_first || line.waiters.len() > LIGHT_MAX)
+            .is_some_and(|state| state.is_newest_first || state.waiters.len() > LIGHT_MAX)
     }
 
     /// Returns the time that the waiting requests of a flow need at its recent rate, once that is known.
     pub fn backlog(&self, flow: &Flow) -> Duration {
-        let measured = self.lines.get(flow).filter(|line| line.sweeps >= 2);
-        let Some(Line { waiters, started: [earlier, recent], .. }) = measured else {
+        let measured = self.flows.get(flow).filter(|state| state.sweeps >= 2);
+        let Some(FlowState { waiters, started: [earlier, recent], .. }) = measured else {
             return Duration::ZERO;
         };
         SWEEP_INTERVAL * u32::try_from(waiters.len()).unwrap_or(u32::MAX)
@@ -195,34 +195,34 @@ impl Queue {
     pub fn enter(&mut self, flow: &Flow, cost: Cost, stage: Stage) -> Entry {
         self.arrivals += 1;
         let arrival = Arrival { is_read: stage != Stage::Unread, number: self.arrivals };
-        let (line, has_token) =
-            (self.lines.entry(flow.clone()).or_default(), stage == Stage::Admitted);
+        let (state, has_token) =
+            (self.flows.entry(flow.clone()).or_default(), stage == Stage::Admitted);
         // A lone request need not wait for its flow's place in the rotation.
-        let borrows = !has_token && self.credit > 0 && line.is_unused();
-        if cost.tokens == 1 && (has_token || borrows) && line.has_room(cost) {
+        let borrows = !has_token && self.credit > 0 && state.is_unused();
+        if cost.tokens == 1 && (has_token || borrows) && state.fits_window(cost) {
             self.credit -= u32::from(borrows);
-            line.undecided += cost.work;
+            state.undecided += cost.work;
             return Entry { arrival, start: None };
         }
         let (sender, mut start) = oneshot::channel();
-        line.waiters.insert(arrival, Waiter { cost, start: sender });
+        state.waiters.insert(arrival, Waiter { cost, start: sender });
         self.waiting += 1;
         self.list(flow);
-        self.deal();
+        self.dispatch();
         Entry { arrival, start: start.try_recv().is_err().then_some(start) }
     }
 
     /// Removes a request that has been decided, or that no longer waits.
     pub fn leave(&mut self, flow: &Flow, arrival: Arrival, work: u32) {
-        let Some(line) = self.lines.get_mut(flow) else { return };
-        if line.waiters.remove(&arrival).is_some() {
+        let Some(state) = self.flows.get_mut(flow) else { return };
+        if state.waiters.remove(&arrival).is_some() {
             self.waiting -= 1;
-            line.is_newest_first = !line.waiters.is_empty();
+            state.is_newest_first = !state.waiters.is_empty();
         } else {
-            line.undecided = line.undecided.saturating_sub(work);
+            state.undecided = state.undecided.saturating_sub(work);
         }
         self.list(flow);
-        self.deal();
+        self.dispatch();
     }
 
     /// Counts a request's decisions. Only rejections under a backlog begin a flow's count.
@@ -231,47 +231,54 @@ impl Queue {
         if let Some(window) = window {
             self.set_window(flow, window, now);
         }
-        if let Some(repeats) = self.lines.get_mut(flow).and_then(|line| line.repeats.as_mut()) {
-            let surplus = (repeats.surplus + rejected).saturating_sub(accepted);
-            repeats.surplus = surplus.min(2 * REJECTIONS_MIN);
+        if let Some(retry_loop) =
+            self.flows.get_mut(flow).and_then(|state| state.retry_loop.as_mut())
+        {
+            let surplus = (retry_loop.surplus + rejected).saturating_sub(accepted);
+            retry_loop.surplus = surplus.min(2 * REJECTIONS_MIN);
         }
     }
 
-    /// Holds a flow to a window, whatever its decisions are.
+    /// Limits a flow to a window, whatever its decisions are.
     pub fn hold(&mut self, flow: &Flow, window: u32, now: Instant) {
-        if let Some(repeats) = self.set_window(flow, window, now) {
-            repeats.is_forced = true;
+        if let Some(retry_loop) = self.set_window(flow, window, now) {
+            retry_loop.is_forced = true;
         }
     }
 
-    /// Sets the window that a flow gets if it repeats, unless too many flows are known.
-    fn set_window(&mut self, flow: &Flow, window: u32, now: Instant) -> Option<&mut Repeats> {
-        if self.lines.len() >= FLOWS_MAX {
+    /// Sets the window that a flow gets as a retry loop, unless too many flows are known.
+    fn set_window(&mut self, flow: &Flow, window: u32, now: Instant) -> Option<&mut RetryLoop> {
+        if self.flows.len() >= FLOWS_MAX {
             return None;
         }
-        let repeats = &mut self.lines.entry(flow.clone()).or_default().repeats;
-        let (surplus, is_forced) = repeats.map_or((0, false), |it| (it.surplus, it.is_forced));
-        Some(repeats.insert(Repeats { surplus, is_forced, window, until: now + MEMORY }))
+        let retry_loop = &mut self.flows.entry(flow.clone()).or_default().retry_loop;
+        let (surplus, is_forced) = retry_loop.map_or((0, false), |it| (it.surplus, it.is_forced));
+        Some(retry_loop.insert(RetryLoop {
+            surplus,
+            is_forced,
+            window,
+            until: now + REJECTION_RETENTION,
+        }))
     }
 
     /// Starts the requests for which there are tokens.
-    pub fn deal(&mut self) {
+    pub fn dispatch(&mut self) {
         while self.tokens != Some(0)
             && let Some(flow) = self.rotation.pop()
         {
-            let Some(line) = self.lines.get_mut(&flow) else { continue };
-            line.is_listed = false;
-            if let Some((arrival, cost)) = line.ready() {
+            let Some(state) = self.flows.get_mut(&flow) else { continue };
+            state.is_listed = false;
+            if let Some((arrival, cost)) = state.ready() {
                 self.tokens = self.tokens.map(|tokens| tokens - 1);
-                line.tokens += 1;
-                if line.tokens >= cost.tokens
-                    && let Some(waiter) = line.waiters.remove(&arrival)
+                state.tokens += 1;
+                if state.tokens >= cost.tokens
+                    && let Some(waiter) = state.waiters.remove(&arrival)
                 {
-                    line.tokens -= cost.tokens;
-                    line.undecided += cost.work;
-                    line.has_moved = true;
-                    line.started[1] += 1;
-                    line.is_newest_first &= !line.waiters.is_empty();
+                    state.tokens -= cost.tokens;
+                    state.undecided += cost.work;
+                    state.has_moved = true;
+                    state.started[1] += 1;
+                    state.is_newest_first &= !state.waiters.is_empty();
                     self.waiting -= 1;
                     // A request that was dropped meanwhile is about to leave.
                     let _ = waiter.start.send(());
@@ -283,24 +290,26 @@ impl Queue {
 
     /// Adds a flow to the rotation if it can use a token, or evicts it if it is unused.
     fn list(&mut self, flow: &Flow) {
-        let Some(line) = self.lines.get_mut(flow).filter(|line| !line.is_listed) else { return };
-        if line.ready().is_some() {
-            line.is_listed = true;
-            self.rotation.push(&flow.path(self.lines.hasher()), flow.clone());
-        } else if line.is_unused() {
-            self.lines.remove(flow);
-        } else if !line.waiters.is_empty() {
+        let Some(state) = self.flows.get_mut(flow).filter(|state| !state.is_listed) else {
+            return;
+        };
+        if state.ready().is_some() {
+            state.is_listed = true;
+            self.rotation.push(&flow.path(self.flows.hasher()), flow.clone());
+        } else if state.is_unused() {
+            self.flows.remove(flow);
+        } else if !state.waiters.is_empty() {
             self.held.insert(flow.clone());
         }
     }
 
-    /// Reacts to a time in which the request threads were idle, or else only starts the next one. A flow
-    /// that has not moved in that time waits for a slow disk or link, which is no reason to hold it.
+    /// Doubles the window of each held flow that has started no request since the last call, if the request
+    /// threads were idle throughout. Such a flow waits for a slow disk or link, and not for this node's CPU.
     pub fn widen(&mut self, was_idle: bool) {
         for flow in std::mem::take(&mut self.held) {
-            let Some(line) = self.lines.get_mut(&flow) else { continue };
-            if !std::mem::take(&mut line.has_moved) && was_idle && line.ready().is_none() {
-                line.doublings = (line.doublings + 1).min(DOUBLINGS_MAX);
+            let Some(state) = self.flows.get_mut(&flow) else { continue };
+            if !std::mem::take(&mut state.has_moved) && was_idle && state.ready().is_none() {
+                state.doublings = (state.doublings + 1).min(DOUBLINGS_MAX);
             }
             self.list(&flow);
         }
@@ -308,20 +317,21 @@ impl Queue {
 
     /// Narrows the windows again, and evicts old rejections and the flows whose clients have all given up.
     pub fn sweep(&mut self, now: Instant) {
-        self.lines.retain(|_, line| {
-            line.repeats.take_if(|repeats| now >= repeats.until && line.waiters.is_empty());
-            line.doublings = line.doublings.saturating_sub(1);
-            (line.started, line.sweeps) = ([line.started[1], 0], line.sweeps.saturating_add(1));
-            !line.is_unused()
+        self.flows.retain(|_, state| {
+            state.retry_loop.take_if(|it| now >= it.until && state.waiters.is_empty());
+            state.doublings = state.doublings.saturating_sub(1);
+            (state.started, state.sweeps) = ([state.started[1], 0], state.sweeps.saturating_add(1));
+            !state.is_unused()
         });
-        self.rotation.retain(&|flow| self.lines.contains_key(flow));
+        self.rotation.retain(&|flow| self.flows.contains_key(flow));
     }
 
     /// Returns the flow with the most waiting work, and the number of its requests.
     pub fn heaviest(&self) -> Option<(Flow, usize)> {
-        let cost =
-            |line: &Line| line.waiters.values().map(|it| u64::from(it.cost.work)).sum::<u64>();
-        let (flow, line) = self.lines.iter().max_by_key(|(flow, line)| (cost(line), *flow))?;
-        (!line.waiters.is_empty()).then(|| (flow.clone(), line.waiters.len()))
+        let cost = |state: &FlowState| {
+            state.waiters.values().map(|it| u64::from(it.cost.work)).sum::<u64>()
+        };
+        let (flow, state) = self.flows.iter().max_by_key(|(flow, state)| (cost(state), *flow))?;
+        (!state.waiters.is_empty()).then(|| (flow.clone(), state.waiters.len()))
     }
 }

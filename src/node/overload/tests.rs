@@ -7,8 +7,8 @@ use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{KeyId, LaneName, ResourceName};
 use ratequeue_test_clock::simulate;
 
+use super::monitor::{Monitor, Round};
 use super::queue::{Decisions, Entry, Queue};
-use super::watch::{Round, Watch};
 use super::*;
 
 const MS: Duration = Duration::from_millis(1);
@@ -34,13 +34,13 @@ fn has_started(entry: &mut Entry) -> bool {
     entry.start.is_none()
 }
 
-fn deal(queue: &mut Queue, tokens: u32) {
+fn dispatch(queue: &mut Queue, tokens: u32) {
     queue.tokens = Some(tokens);
-    queue.deal();
+    queue.dispatch();
 }
 
 #[test]
-fn keys_share_the_turns_equally_and_so_do_their_resources_and_lanes() {
+fn keys_share_the_tokens_equally_and_so_do_their_resources_and_lanes() {
     const TOKENS: u32 = 1_000;
     for seed in 0..20 {
         let (mut rng, mut queue, mut flows) =
@@ -60,7 +60,7 @@ fn keys_share_the_turns_equally_and_so_do_their_resources_and_lanes() {
                 }
             }
         }
-        deal(&mut queue, TOKENS);
+        dispatch(&mut queue, TOKENS);
         for (share, cost, mut entries) in flows {
             let started = entries.iter_mut().map(has_started).take_while(|it| *it).count();
             let spent = u32::try_from(started).unwrap() * cost;
@@ -71,20 +71,20 @@ fn keys_share_the_turns_equally_and_so_do_their_resources_and_lanes() {
 }
 
 #[test]
-fn the_newest_request_that_has_been_read_goes_first_while_requests_miss_their_turns() {
+fn the_newest_request_that_has_been_read_goes_first_while_requests_are_shed() {
     let (mut queue, a) = (throttled(), flow(0, 0, 0));
     let stages = [Stage::Unread, Stage::Read, Stage::Read, Stage::Read, Stage::Unread];
     let [mut first, gone, mut old, mut new, mut unread] =
         stages.map(|it| queue.enter(&a, Cost::of(1), it));
-    deal(&mut queue, 1);
+    dispatch(&mut queue, 1);
     assert!(has_started(&mut first));
     queue.leave(&a, gone.arrival, 1);
-    deal(&mut queue, 1);
+    dispatch(&mut queue, 1);
     assert_eq!([&mut old, &mut new, &mut unread].map(has_started), [false, true, false]);
 
-    deal(&mut queue, 2);
+    dispatch(&mut queue, 2);
     let [mut old, mut new] = [(); 2].map(|()| queue.enter(&a, Cost::of(1), Stage::Read));
-    deal(&mut queue, 1);
+    dispatch(&mut queue, 1);
     assert_eq!([&mut old, &mut new, &mut unread].map(has_started), [true, false, true]);
 }
 
@@ -92,39 +92,39 @@ fn the_newest_request_that_has_been_read_goes_first_while_requests_miss_their_tu
 async fn the_rejections_of_a_retry_loop_together_get_one_step_for_each_step_of_another_request() {
     simulate!();
     const STEPS: u32 = 20;
-    let (turns, rejections) = (Arc::<Turns>::default(), Arc::<AtomicU32>::default());
-    turns.with_queue(|queue, now| queue.hold(&flow(0, 0, 0), WINDOW, now));
+    let (control, rejections) = (Arc::<AdmissionControl>::default(), Arc::<AtomicU32>::default());
+    control.with_queue(|queue, now| queue.hold(&flow(0, 0, 0), WINDOW, now));
     for _ in 0..16 {
-        let (turns, rejections) = (Arc::clone(&turns), Arc::clone(&rejections));
+        let (control, rejections) = (Arc::clone(&control), Arc::clone(&rejections));
         tokio::spawn(async move {
             loop {
-                turns.give_way(|| flow(0, 0, 0)).await;
+                control.yield_if_retry_loop(|| flow(0, 0, 0)).await;
                 rejections.fetch_add(1, Relaxed);
             }
         });
     }
     for _ in 0..STEPS {
-        assert!(turns.give_way(|| flow(0, 0, 1)).now_or_never().is_some());
+        assert!(control.yield_if_retry_loop(|| flow(0, 0, 1)).now_or_never().is_some());
         tokio::task::yield_now().await;
     }
     let rejections = rejections.load(Relaxed);
     assert!((STEPS / 2..=STEPS + 1).contains(&rejections), "{rejections} rejections");
 }
 
-/// Turns that give out no tokens until a test deals some.
-fn stalled_turns() -> Arc<Turns> {
-    let turns = Arc::<Turns>::default();
-    turns.is_watched.store(true, Relaxed);
-    turns.with_queue(|queue, _| queue.tokens = Some(0));
-    turns
+/// An admission control that has no tokens until a test dispatches some.
+fn stalled_control() -> Arc<AdmissionControl> {
+    let control = Arc::<AdmissionControl>::default();
+    control.is_monitored.store(true, Relaxed);
+    control.with_queue(|queue, _| queue.tokens = Some(0));
+    control
 }
 
 #[tokio::test]
-async fn a_request_is_rejected_early_only_once_its_flow_misses_turns() {
+async fn a_request_is_rejected_early_only_once_its_flow_is_being_shed() {
     simulate!();
-    let turns = stalled_turns();
-    let ask = || turns.ask(flow(0, 0, 0), 1, Stage::Read, || false).unwrap();
-    let [mut first, mut second] = [ask(), ask()];
+    let control = stalled_control();
+    let issue = || control.issue_ticket(flow(0, 0, 0), 1, Stage::Read, || false).unwrap();
+    let [mut first, mut second] = [issue(), issue()];
     let answer_by = tokio::time::Instant::now() + REJECTION_TIME;
     assert!(first.wait(answer_by).await.is_err());
     assert!(tokio::time::Instant::now() >= answer_by);
@@ -141,22 +141,22 @@ async fn lasting_long_rounds_bring_only_the_rejections_of_a_heavy_flow_forward()
     for (rounds, round_ms, others, is_early) in
         [(1, 100, 20, false), (10, 200, 12, false), (10, 200, 20, true)]
     {
-        let (turns, mut watch) = (stalled_turns(), Watch::new(Instant::now()));
-        turns.with_queue(|queue, now| {
+        let (control, mut monitor) = (stalled_control(), Monitor::new(Instant::now()));
+        control.with_queue(|queue, now| {
             for _ in 0..rounds {
-                watch.apply(queue, Round { time: round_ms * MS, responses: 0, read: 0 }, now);
+                monitor.apply(queue, Round { time: round_ms * MS, responses: 0, read: 0 }, now);
             }
             (queue.tokens, queue.credit) = (Some(0), 0);
         });
-        let ask = || turns.ask(flow(0, 0, 0), 1, Stage::Read, || false).unwrap();
-        let (mut turn, _others) = (ask(), (0..others).map(|_| ask()).collect::<Vec<_>>());
+        let issue = || control.issue_ticket(flow(0, 0, 0), 1, Stage::Read, || false).unwrap();
+        let (mut ticket, _others) = (issue(), (0..others).map(|_| issue()).collect::<Vec<_>>());
         let began = tokio::time::Instant::now();
         if is_early {
             assert!(
-                timeout_at(began + 100 * MS, turn.wait(began + 375 * MS)).await.unwrap().is_err()
+                timeout_at(began + 100 * MS, ticket.wait(began + 375 * MS)).await.unwrap().is_err()
             );
         } else {
-            assert!(turn.wait(began + 375 * MS).await.is_err() && began.elapsed() >= 250 * MS);
+            assert!(ticket.wait(began + 375 * MS).await.is_err() && began.elapsed() >= 250 * MS);
         }
     }
 }
@@ -166,19 +166,20 @@ async fn retries_are_spread_over_the_time_that_the_backlog_of_their_flow_needs()
     simulate!();
     // The flow has started 20 requests in the last second.
     for (waiting, seconds) in [(10, 1.0), (80, 4.0), (2_000, 10.0)] {
-        let turns = stalled_turns();
-        let ask = |lane| turns.ask(flow(0, 0, lane), 1, Stage::Read, || false).unwrap();
-        let _others: Vec<_> = (1..20 + waiting).map(|_| ask(0)).collect();
-        turns.with_queue(|queue, now| {
+        let control = stalled_control();
+        let issue =
+            |lane| control.issue_ticket(flow(0, 0, lane), 1, Stage::Read, || false).unwrap();
+        let _others: Vec<_> = (1..20 + waiting).map(|_| issue(0)).collect();
+        control.with_queue(|queue, now| {
             queue.sweep(now);
-            deal(queue, 20);
+            dispatch(queue, 20);
             assert_eq!(queue.backlog(&flow(0, 0, 0)), Duration::ZERO, "the rate is not known yet");
             queue.sweep(now);
         });
 
         let past = tokio::time::Instant::now();
         let delay = async |lane| {
-            let shed = ask(lane).wait(past).await.unwrap_err();
+            let shed = issue(lane).wait(past).await.unwrap_err();
             shed.retry_after.as_secs_f64()
         };
         let mut delays = Vec::new();
@@ -198,7 +199,7 @@ fn the_releases_of_batches_do_not_pay_for_as_many_new_acquires() {
     let (mut queue, a, now) = (throttled(), flow(0, 0, 0), Instant::now());
     let mut entries: Vec<_> =
         (0..100).map(|_| queue.enter(&a, Cost::of(32), Stage::Read)).collect();
-    Watch::new(now).apply(&mut queue, Round { time: 500 * MS, responses: 800, read: 0 }, now);
+    Monitor::new(now).apply(&mut queue, Round { time: 500 * MS, responses: 800, read: 0 }, now);
     let granted = 32 * entries.iter_mut().map(has_started).filter(|it| *it).count();
     assert!((100..400).contains(&granted), "800 releases are followed by {granted} grants");
 }
@@ -215,14 +216,14 @@ fn only_lone_requests_start_on_credit() {
 }
 
 #[test]
-fn flows_whose_clients_have_gone_take_no_turns_and_no_memory() {
+fn flows_whose_clients_have_gone_take_no_tokens_and_no_memory() {
     let mut queue = throttled();
     for lane in 0..1_000 {
         let entry = queue.enter(&flow(0, 0, lane), Cost::of(1), Stage::Read);
         queue.leave(&flow(0, 0, lane), entry.arrival, 1);
     }
     let mut live = queue.enter(&flow(0, 0, 1_000), Cost::of(1), Stage::Read);
-    deal(&mut queue, 1);
+    dispatch(&mut queue, 1);
     assert!(has_started(&mut live));
 
     let gone = queue.enter(&flow(0, 1, 0), Cost::of(1), Stage::Read);
@@ -244,15 +245,16 @@ async fn only_rejections_under_a_backlog_hold_a_flow_to_one_batch() {
         (1, 256, MS, false),
         (16, 256, slow, false),
     ] {
-        let turns = Arc::<Turns>::default();
-        let ask = |lane| turns.ask(flow(0, 0, lane), 256, Stage::Read, || false).unwrap();
-        for turn in (0..batches).map(|_| ask(0)).collect::<Vec<_>>() {
-            assert!(!turn.must_wait());
-            turn.count(256 - rejected, rejected, || commit_time);
+        let control = Arc::<AdmissionControl>::default();
+        let issue =
+            |lane| control.issue_ticket(flow(0, 0, lane), 256, Stage::Read, || false).unwrap();
+        for ticket in (0..batches).map(|_| issue(0)).collect::<Vec<_>>() {
+            assert!(!ticket.must_wait());
+            ticket.count(256 - rejected, rejected, || commit_time);
         }
 
-        let (first, mut second, others) = (ask(0), ask(0), [ask(1), ask(1)]);
-        assert!(!first.must_wait() && !others.iter().any(Turn::must_wait));
+        let (first, mut second, others) = (issue(0), issue(0), [issue(1), issue(1)]);
+        assert!(!first.must_wait() && !others.iter().any(Ticket::must_wait));
         assert_eq!(second.must_wait(), is_held, "{batches} batches, {rejected} rejected");
         drop(first);
         assert_eq!(second.wait(tokio::time::Instant::now()).now_or_never(), Some(Ok(())));
@@ -275,7 +277,7 @@ fn grants_end_the_hold_on_a_flow() {
 fn a_window_widens_only_while_the_node_waits_for_commits() {
     for (responses, commit_ms, is_held) in [(0, 500, false), (0, 5, true), (1, 500, true)] {
         let (mut queue, a, mut now) = (Queue::default(), flow(0, 0, 0), Instant::now());
-        let mut watch = Watch::new(now);
+        let mut monitor = Monitor::new(now);
         queue.hold(&a, WINDOW, now);
         let mut entries: Vec<_> =
             (0..64).map(|_| queue.enter(&a, Cost::of(256), Stage::Read)).collect();
@@ -284,7 +286,7 @@ fn a_window_widens_only_while_the_node_waits_for_commits() {
             if ms % commit_ms == 0 {
                 queue.leave(&a, entries.remove(0).arrival, WINDOW);
             }
-            watch.apply(&mut queue, Round { time: Duration::ZERO, responses, read: 0 }, now);
+            monitor.apply(&mut queue, Round { time: Duration::ZERO, responses, read: 0 }, now);
         }
         let started = entries.iter_mut().map(has_started).filter(|it| *it).count();
         assert_eq!(started, if is_held { 1 } else { 64 }, "{commit_ms} ms for a commit");
@@ -294,7 +296,7 @@ fn a_window_widens_only_while_the_node_waits_for_commits() {
 #[test]
 fn a_short_stall_barely_slows_a_quick_node() {
     let (mut queue, now) = (Queue::default(), Instant::now());
-    Watch::new(now).apply(&mut queue, Round { time: 50 * MS, responses: 0, read: 500 }, now);
+    Monitor::new(now).apply(&mut queue, Round { time: 50 * MS, responses: 0, read: 500 }, now);
     assert_eq!(queue.tokens, Some(250));
 }
 
@@ -303,11 +305,11 @@ fn a_flood_of_other_requests_leaves_acquires_a_share() {
     let (mut queue, a, now) = (throttled(), flow(0, 0, 0), Instant::now());
     let mut entries: Vec<_> =
         (0..1_000).map(|_| queue.enter(&a, Cost::of(1), Stage::Read)).collect();
-    Watch::new(now).apply(&mut queue, Round { time: 500 * MS, responses: 800, read: 0 }, now);
+    Monitor::new(now).apply(&mut queue, Round { time: 500 * MS, responses: 800, read: 0 }, now);
     assert_eq!(entries.iter_mut().map(has_started).filter(|it| *it).count(), 101);
 }
 
-/// Plays a surge on one request thread. Half of a call's work comes with its turn, and the other half a
+/// Plays a surge on one request thread. Half of a call's work comes with its admission, and the other half a
 /// commit time later.
 #[test]
 fn the_tokens_keep_the_thread_busy_and_its_rounds_short_and_end_with_the_surge() {
@@ -316,7 +318,7 @@ fn the_tokens_keep_the_thread_busy_and_its_rounds_short_and_end_with_the_surge()
         let capacity = 50.0 * 20_f64.powf(rng.random());
         let (factor, commit_time) = (rng.random_range(2.0..10.0), MS * rng.random_range(1..200));
         let (began, a) = (Instant::now(), flow(0, 0, 0));
-        let (mut queue, mut watch, mut now) = (throttled(), Watch::new(began), began);
+        let (mut queue, mut monitor, mut now) = (throttled(), Monitor::new(began), began);
         let mut waiting = BTreeMap::<Arrival, (Instant, Entry)>::new();
         let mut committing = VecDeque::new();
         let (mut due, mut started, mut served, mut longest) = (0.0, 0, 0, Duration::ZERO);
@@ -326,7 +328,7 @@ fn the_tokens_keep_the_thread_busy_and_its_rounds_short_and_end_with_the_surge()
             let responses = u32::try_from(committing.drain(..ready).count()).unwrap();
             let work = f64::from(responses + std::mem::take(&mut started)) / 2.0;
             let time = Duration::from_secs_f64(work / capacity);
-            let step = time.max(watch::INTERVAL);
+            let step = time.max(monitor::INTERVAL);
             let is_surge = now - began < Duration::from_secs(10);
             due += capacity * step.as_secs_f64() * if is_surge { factor } else { 0.6 };
             now += step;
@@ -334,7 +336,7 @@ fn the_tokens_keep_the_thread_busy_and_its_rounds_short_and_end_with_the_surge()
                 (served, longest) = (served + responses, longest.max(time));
             }
 
-            if time >= watch::ROUND_MAX {
+            if time >= monitor::ROUND_MAX {
                 queue.tokens = queue.tokens.or(Some(0));
             }
             while due >= 1.0 {
@@ -342,7 +344,7 @@ fn the_tokens_keep_the_thread_busy_and_its_rounds_short_and_end_with_the_surge()
                 let entry = queue.enter(&a, Cost::of(1), Stage::Read);
                 waiting.insert(entry.arrival, (now, entry));
             }
-            watch.apply(&mut queue, Round { time, responses, read: 0 }, now);
+            monitor.apply(&mut queue, Round { time, responses, read: 0 }, now);
             waiting.retain(|arrival, (since, entry)| {
                 let has_started = has_started(entry);
                 started += u32::from(has_started);

@@ -37,7 +37,7 @@ impl Service {
             }
             Ok(Routed::Relayed(reply)) if item.acquire.wait_ms.get() > 0 => {
                 if let Some(is_waiting) = reply.is_waiting() {
-                    self.node.turns.record_relayed(&item.acquire.request, is_waiting);
+                    self.node.admission_control.record_relayed(&item.acquire.request, is_waiting);
                 }
                 None
             }
@@ -62,11 +62,11 @@ impl Service {
         let (connected, mut disconnected) = oneshot::channel::<()>();
         let task = tokio::spawn(async move {
             let item = items.get(at)?;
-            let _turn = tokio::select! {
+            let _ticket = tokio::select! {
                 biased;
                 _ = &mut disconnected => return None,
-                turn = service.take_relay_turn(item) => match turn {
-                    Ok(turn) => turn,
+                ticket = service.await_relay_admission(item) => match ticket {
+                    Ok(ticket) => ticket,
                     Err(shed) => return Some((at, PendingItem::failed(shed))),
                 },
             };

@@ -1,6 +1,6 @@
 //! Acquires leases. A single request and each item of a batch take the same steps.
 //!
-//! 0. **Wait for a turn**, which takes time only on an overloaded node ([`turn`]).
+//! 0. **Wait for admission**, which takes time only on an overloaded node ([`admission`]).
 //! 1. **Try a fast grant** from a block of this node ([`start`]).
 //! 2. **Submit** the command, if a group of this node has the resource. The commands of a batch
 //!    travel in one frame per group.
@@ -22,13 +22,13 @@
 //!   as a disconnect.
 //! - Nothing waits between the last check of a lease and the response.
 
+mod admission;
 mod deliver;
 mod grant;
 mod pending;
 mod quotas;
 mod stall;
 mod start;
-mod turn;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -46,11 +46,11 @@ use super::router::Attempt;
 use super::{RequestContext, Service};
 use crate::auth::KeySlot;
 use crate::node::overload::ITEMS_PER_REQUEST;
+use admission::Admission;
 pub(super) use deliver::REFRESHES_MAX;
 use pending::{Indexed, PendingItem, catch_up};
 use quotas::QuotaReader;
 use start::{InFlight, Start, Submitted};
-use turn::Admission;
 
 /// One acquire of a request.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ pub struct AcquireItem {
     pub hold_until: Instant,
     /// Set for the cleanup of an earlier attempt.
     pub cancel: Option<Cancel>,
-    /// The request's connection has waited for a turn, which counts as the request's.
+    /// The request's connection has waited for admission, so the request has one token already.
     pub has_waited: bool,
     /// Counts the item against its API key's concurrent requests until it is dropped.
     pub _key_slot: Option<KeySlot>,
@@ -82,7 +82,7 @@ impl Service {
     /// # Errors
     /// The acquire was rejected, or its group is unavailable.
     pub async fn acquire(&self, item: &AcquireItem) -> Attempt<Acquired> {
-        let admission = self.take_turn(slice::from_ref(item), item.has_waited).await?;
+        let admission = self.await_admission(slice::from_ref(item), item.has_waited).await?;
         let mut results =
             [(0, self.until_stalled(item, pin!(self.decide(item, admission))).await?)];
         catch_up(&results).await;
@@ -111,7 +111,7 @@ impl Service {
             }
         };
         if is_rejected {
-            Box::pin(self.give_way(item)).await;
+            Box::pin(self.yield_if_retry_loop(item)).await;
         }
         admission.end();
         Box::pin(self.await_grant(item, guard)).await
@@ -128,7 +128,7 @@ impl Service {
         mut respond: impl FnMut(usize, Attempt<Acquired>),
     ) -> Result<(), ServiceError> {
         let Some(first) = items.first() else { return Ok(()) };
-        let admission = self.take_turn(&items, first.has_waited).await?;
+        let admission = self.await_admission(&items, first.has_waited).await?;
         let mut results =
             self.until_stalled(first, pin!(self.decide_all(&items, admission))).await?;
         catch_up(&results).await;
@@ -142,7 +142,7 @@ impl Service {
         };
         // A rejection cannot go stale, so other requests may run between these.
         for slice in slices(results.extract_if(.., |(_, it)| it.is_rejected()).collect()) {
-            self.give_way(first).await;
+            self.yield_if_retry_loop(first).await;
             deliver(slice);
         }
         self.refresh_stale(&items, &mut results).await;
@@ -199,7 +199,7 @@ impl Service {
         }
         let rejected = slices(rejected).zip(items.first().into_iter().cycle());
         let rejected = rejected.map(async |(slice, first)| {
-            self.give_way(first).await;
+            self.yield_if_retry_loop(first).await;
             join_all(slice).await
         });
         let (unfinished, rejected) = tokio::join!(join_all(unfinished), join_all(rejected));

@@ -24,7 +24,7 @@ const LATE_CHECKS: u32 = 3;
 const LATE_CHECK_INTERVAL: Duration = Duration::from_millis(30);
 
 impl Service {
-    /// Awaits the result of a request that has had its turn. Its first item stands for all of them.
+    /// Awaits the result of a request that has been admitted. Its first item stands for all of them.
     ///
     /// # Errors
     /// The request's deadline is near, and its placement has stalled.

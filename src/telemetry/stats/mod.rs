@@ -73,7 +73,7 @@ pub struct Stats {
     pinned: Pinned,
     /// The waits of granted leases over all resources.
     waits: AtomicHistogram,
-    /// The same, by priority.
+    /// The waits of granted leases by priority.
     priority_waits: Vec<AtomicHistogram>,
     /// The first second that has not been sampled.
     sampled: AtomicU64,

@@ -1,4 +1,4 @@
-//! Step 0 of an acquire: its turn on an [overloaded](crate::node::overload) node.
+//! Step 0 of an acquire: its admission on an [overloaded](crate::node::overload) node.
 
 use std::slice;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,72 +12,73 @@ use super::AcquireItem;
 use super::pending::PendingItem;
 use super::start::Submitted;
 use crate::config::GLOBAL;
-use crate::node::overload::{Flow, Stage, Turn};
+use crate::node::overload::{Flow, Stage, Ticket};
 use crate::service::Service;
 use crate::service::error::{Cause, ServiceError};
 
-/// An acquire without a deadline is shed when its turn is this much later than its `wait_ms`.
+/// An acquire without a deadline is shed once it has waited this much longer than its `wait_ms`.
 const SHED_AFTER: Duration = Duration::from_millis(3_500);
 /// It is shed after this long at the latest, before a gateway closes its connection.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// The turn of a request, if it needs one.
+/// The ticket of a request, if it needs one.
 #[derive(Default)]
 pub struct Admission<'a> {
-    turn: Option<Turn<'a>>,
+    ticket: Option<Ticket<'a>>,
 }
 
 impl Admission<'_> {
-    /// Ends the turn, if the request still has one.
+    /// Returns the ticket, if the request still has one.
     pub fn end(&mut self) {
-        self.turn = None;
+        self.ticket = None;
     }
 }
 
 impl Service {
-    /// Waits for the turn of a batch's item that needs the router, usually to be relayed. It costs as
+    /// Waits for the admission of a batch's item that needs the router, usually to be relayed. It costs as
     /// much as a request, and this node cannot see the other region's backlog, so it limits the items in
     /// flight.
-    pub(super) async fn take_relay_turn(
+    pub(super) async fn await_relay_admission(
         &self,
         item: &AcquireItem,
     ) -> Result<Admission<'_>, ServiceError> {
-        self.node.turns.hold(&item.flow(), || self.relay_time());
-        self.take_turn(slice::from_ref(item), false).await
+        self.node.admission_control.hold(&item.flow(), || self.relay_time());
+        self.await_admission(slice::from_ref(item), false).await
     }
 
-    /// Waits for the turn of a request. A batch belongs to the flow of its first item, and a request
-    /// that has a poll, a retry or a cleanup needs no turn.
+    /// Waits for the admission of a request. A batch belongs to the flow of its first item, and a request
+    /// that has a poll, a retry or a cleanup needs no ticket.
     ///
     /// # Errors
-    /// The turn did not come in time.
-    pub(super) async fn take_turn(
+    /// The request was not admitted in time.
+    pub(super) async fn await_admission(
         &self,
         items: &[AcquireItem],
         has_token: bool,
     ) -> Result<Admission<'_>, ServiceError> {
-        let turns = &self.node.turns;
+        let control = &self.node.admission_control;
         let Some(first) = items.first() else { return Ok(Admission::default()) };
         let is_known = || items.iter().any(|item| self.is_known(item));
         let stage = if has_token { Stage::Admitted } else { Stage::Read };
-        let Some(mut turn) = turns.ask(first.flow(), items.len(), stage, is_known) else {
+        let Some(mut ticket) = control.issue_ticket(first.flow(), items.len(), stage, is_known)
+        else {
             return Ok(Admission::default());
         };
-        if turn.must_wait() {
-            turns.report.delayed.fetch_add(items.len() as u64, Relaxed);
+        if ticket.must_wait() {
+            control.report.delayed.fetch_add(items.len() as u64, Relaxed);
             let deadline = first.context.answer_by.unwrap_or_else(|| {
                 let waits = items.iter().map(|it| Duration::from_millis(it.acquire.wait_ms.get()));
                 Instant::now() + waits.map(|wait| wait + SHED_AFTER).fold(WAIT_MAX, Duration::min)
             });
             // Boxed to keep the common future small.
-            if let Err(shed) = Box::pin(turn.wait(deadline)).await {
-                turns.report.shed.fetch_add(items.len() as u64, Relaxed);
+            if let Err(shed) = Box::pin(ticket.wait(deadline)).await {
+                control.report.shed.fetch_add(items.len() as u64, Relaxed);
                 return Err(
                     self.unless_stalled(first.acquire.resource.as_str(), Cause::Shed(shed).into())
                 );
             }
         }
-        Ok(Admission { turn: Some(turn) })
+        Ok(Admission { ticket: Some(ticket) })
     }
 
     /// Counts the decisions of one group on the items of a request.
@@ -86,7 +87,7 @@ impl Service {
         admission: &Admission<'_>,
         decisions: impl IntoIterator<Item = &'a Submitted>,
     ) {
-        let Some(turn) = &admission.turn else { return };
+        let Some(ticket) = &admission.ticket else { return };
         let (mut accepted, mut rejected, mut group) = (0, 0, None);
         for submitted in decisions {
             if let Submitted::Rejected(guard) = submitted {
@@ -95,10 +96,11 @@ impl Service {
                 accepted += 1;
             }
         }
-        turn.count(accepted, rejected, || group.map_or(Duration::ZERO, |it| self.commit_time(it)));
+        ticket
+            .count(accepted, rejected, || group.map_or(Duration::ZERO, |it| self.commit_time(it)));
     }
 
-    /// Routes a single acquire. It keeps its turn unless it may become a long poll, so that this node
+    /// Routes a single acquire. It keeps its ticket unless it may become a long poll, so that this node
     /// also notices a retry loop on a resource of another region.
     pub(super) async fn await_routed(
         &self,
@@ -110,18 +112,18 @@ impl Service {
         }
         let pending = self.await_grant(item, None).await;
         let is_rejected = pending.is_rejected();
-        if let Some(turn) = &admission.turn {
-            turn.count((!is_rejected).into(), is_rejected.into(), || self.relay_time());
+        if let Some(ticket) = &admission.ticket {
+            ticket.count((!is_rejected).into(), is_rejected.into(), || self.relay_time());
         }
         if is_rejected {
-            self.give_way(item).await;
+            self.yield_if_retry_loop(item).await;
         }
         pending
     }
 
     /// Lets other requests run before a rejection is handled, if its flow is a retry loop.
-    pub(super) async fn give_way(&self, item: &AcquireItem) {
-        self.node.turns.give_way(|| item.flow()).await;
+    pub(super) async fn yield_if_retry_loop(&self, item: &AcquireItem) {
+        self.node.admission_control.yield_if_retry_loop(|| item.flow()).await;
     }
 
     /// Returns the time for which a command waits for the disk and the network, also behind the entry
@@ -149,7 +151,7 @@ impl Service {
     pub fn has_lease_for(&self, request: &RequestId) -> bool {
         let mut groups = self.node.member().into_iter().flat_map(|member| member.groups());
         groups.any(|group| group.read(|state| state.has_lease_for(request)))
-            || self.node.turns.is_relayed_waiter(request)
+            || self.node.admission_control.is_relayed_waiter(request)
     }
 }
 

@@ -1,10 +1,10 @@
 //! Times the rounds of the request threads, and gives out the tokens of each round.
 //!
-//! A *round* is the time in which everything that is ready runs once. The watch measures it by
+//! A *round* is the time in which everything that is ready runs once. The monitor measures it by
 //! yielding. A slow disk or a distant region lengthens no round, because no thread waits for them.
 //!
 //! While a round is too long, new acquires wait. Each later round then starts only as many of them as
-//! keep the rounds short. So a request that needs no turn waits for a few rounds at any load.
+//! keep the rounds short. So a request that needs no ticket waits for a few rounds at any load.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 
-use super::Turns;
+use super::AdmissionControl;
 use super::queue::{Queue, SWEEP_INTERVAL};
 
 /// A longer round is a backlog.
@@ -24,7 +24,7 @@ pub const INTERVAL: Duration = Duration::from_millis(10);
 const GROWTH_MAX: f64 = 1.3;
 /// The lone requests that may start without a token in each round.
 const CREDIT: u32 = 2;
-/// Each round gets a token for so many responses, so that a flood of reads cannot stop all acquires.
+/// Each round gets a token for this many responses, so that a flood of reads cannot stop all acquires.
 const RESPONSES_PER_TOKEN: u32 = 8;
 /// A thread's own queue overflows into the runtime's, which then has at least this many tasks.
 const OVERFLOW_TASKS: usize = 128;
@@ -35,28 +35,28 @@ const AVERAGE_TIME: Duration = Duration::from_millis(500);
 /// The time between two checks of the windows.
 const WIDEN_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Starts the watch unless it is running. It ends as soon as the queue is not in use.
-pub fn start(turns: &Arc<Turns>) {
-    if !turns.is_watched.swap(true, Relaxed) {
-        turns.round.begin(Instant::now());
-        tokio::spawn(run(Arc::clone(turns)));
+/// Starts the monitor unless it is running. It ends as soon as the queue is not in use.
+pub fn start(control: &Arc<AdmissionControl>) {
+    if !control.is_monitored.swap(true, Relaxed) {
+        control.round.begin(Instant::now());
+        tokio::spawn(run(Arc::clone(control)));
     }
 }
 
-async fn run(turns: Arc<Turns>) {
-    let mut watch = Watch::new(Instant::now());
+async fn run(control: Arc<AdmissionControl>) {
+    let mut monitor = Monitor::new(Instant::now());
     loop {
-        let round = time_round(&turns).await;
-        let pause = turns.with_queue(|queue, now| {
-            watch.apply(queue, round, now);
-            let report = &turns.report;
+        let round = time_round(&control).await;
+        let pause = control.with_queue(|queue, now| {
+            monitor.apply(queue, round, now);
+            let report = &control.report;
             report.observe(queue.has_waiters(), now, || queue.heaviest());
             let is_needed = queue.is_engaged() || report.is_overloaded();
             let pause =
                 if is_needed { INTERVAL.saturating_sub(round.time) } else { Duration::ZERO };
-            turns.round.begin(now + pause);
+            control.round.begin(now + pause);
             // Under the lock, so that a request that engages the queue sees it.
-            turns.is_watched.store(is_needed, Relaxed);
+            control.is_monitored.store(is_needed, Relaxed);
             is_needed.then_some(pause)
         });
         match pause {
@@ -67,7 +67,7 @@ async fn run(turns: Arc<Turns>) {
     }
 }
 
-/// The work that ran ahead of the watch.
+/// The work that ran ahead of the monitor.
 #[derive(Debug, Clone, Copy)]
 pub struct Round {
     pub time: Duration,
@@ -76,30 +76,30 @@ pub struct Round {
     pub read: u32,
 }
 
-async fn time_round(turns: &Turns) -> Round {
+async fn time_round(control: &AdmissionControl) -> Round {
     let (began, metrics) = (Instant::now(), Handle::current().metrics());
-    let responses = turns.responses.load(Relaxed);
+    let responses = control.responses.load(Relaxed);
     // The first yield polls the sockets, and the second runs the tasks that this has woken.
     tokio::task::yield_now().await;
     tokio::task::yield_now().await;
     while metrics.global_queue_depth() >= OVERFLOW_TASKS && began.elapsed() < ROUND_MAX {
         tokio::task::yield_now().await;
     }
-    let responses = turns.responses.load(Relaxed).wrapping_sub(responses);
-    Round { time: began.elapsed(), responses, read: turns.read.swap(0, Relaxed) }
+    let responses = control.responses.load(Relaxed).wrapping_sub(responses);
+    Round { time: began.elapsed(), responses, read: control.read.swap(0, Relaxed) }
 }
 
 /// Sets the queue's tokens from the rounds. This type is given its clock.
 #[derive(Debug)]
-pub struct Watch {
+pub struct Monitor {
     /// The tokens of the last round, or 0 if they were unlimited.
     tokens: u32,
     swept: Instant,
-    /// When the windows were last checked, and whether all rounds from then on were idle.
+    /// The time of the last check of the windows, and true if all rounds since then were idle.
     widened: (Instant, bool),
 }
 
-impl Watch {
+impl Monitor {
     pub fn new(now: Instant) -> Self {
         Self { tokens: 0, swept: now, widened: (now, false) }
     }
@@ -124,7 +124,7 @@ impl Watch {
             self.tokens = self.next_tokens(round, queue.tokens.unwrap_or(0));
             (queue.tokens, queue.credit) = (Some(self.tokens), CREDIT);
         }
-        queue.deal();
+        queue.dispatch();
         if round.time < ROUND_MAX / 2 && !queue.lacks_tokens() {
             (self.tokens, queue.tokens, queue.usual_round) = (0, None, Duration::ZERO);
         }

@@ -1,4 +1,4 @@
-//! The turn of a new connection on an [overloaded](crate::node::overload) node.
+//! The admission of a new connection on an [overloaded](crate::node::overload) node.
 //!
 //! Reading the acquires of a surge could take the node's whole capacity, so a new connection waits unread
 //! if it begins with a new acquire. At its deadline it is rejected, still unread.
@@ -39,7 +39,7 @@ const HEADERS_MAX: usize = 32;
 #[derive(Debug)]
 pub struct Ended;
 
-/// Waits for a turn if the connection needs one.
+/// Waits for admission if the connection needs a ticket.
 ///
 /// # Errors
 /// The connection should be closed.
@@ -54,25 +54,25 @@ pub async fn wait(stream: &mut TcpStream, service: &Service) -> Result<Option<Ha
         Start::Release | Start::OtherRequest | Start::NotHttp => return Ok(None),
     };
 
-    let (turns, arrived) = (service.turns(), Instant::now());
+    let (control, arrived) = (service.admission_control(), Instant::now());
     let answer_by = Delivery::of_headers(&headers, None).ok().and_then(|it| it.answer_by);
     let key = auth::claimed_key(&mut headers);
     let is_known = || request_id(key, &headers).is_some_and(|it| service.has_lease_for(&it));
-    let turn = turns.ask(flow(key, path, body), 1, Stage::Unread, is_known);
-    let Some(mut turn) = turn else { return Ok(None) };
-    turns.report.delayed.fetch_add(u64::from(turn.must_wait()), Relaxed);
+    let ticket = control.issue_ticket(flow(key, path, body), 1, Stage::Unread, is_known);
+    let Some(mut ticket) = ticket else { return Ok(None) };
+    control.report.delayed.fetch_add(u64::from(ticket.must_wait()), Relaxed);
     let waited = tokio::select! {
         biased;
         () = closed(stream) => return Err(Ended),
-        waited = turn.wait(answer_by.unwrap_or(arrived + WAIT_MAX)) => waited,
+        waited = ticket.wait(answer_by.unwrap_or(arrived + WAIT_MAX)) => waited,
     };
-    drop(turn);
+    drop(ticket);
     // During a stall, the right response depends on the resource.
     let Some(shed) = waited.err().filter(|_| answer_by.is_some() && !service.has_stall()) else {
         return Ok(Some(HasWaited(arrived)));
     };
 
-    turns.report.shed.fetch_add(1, Relaxed);
+    control.report.shed.fetch_add(1, Relaxed);
     let response = http1::encode(refusal(service.node_id(), &headers, Failure::shed(shed))).await;
     if stream.write_all(&response).await.is_ok() {
         let _ = timeout(LINGER, closed(stream)).await;
@@ -161,7 +161,7 @@ async fn closed(stream: &TcpStream) {
     let _ = stream.ready(tokio::io::Interest::PRIORITY).await;
 }
 
-/// Only Linux reports that, so the connection is read in its turn.
+/// Only Linux reports that, so the connection is read once it is admitted.
 #[cfg(not(target_os = "linux"))]
 async fn closed(_: &TcpStream) {
     std::future::pending().await
