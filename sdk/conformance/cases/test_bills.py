@@ -5,8 +5,6 @@ import time
 
 import certifi
 import pytest
-from waiting import DEADLINE, eventually
-
 from driver.chats import (
     ANTHROPIC,
     AZURE,
@@ -27,6 +25,7 @@ from driver.client import Client
 from driver.limited import LIBRARIES
 from driver.meters import ONE_CHAT, PRICES, Bill, bill_of, by_model, create_priced, per_day, usage_rows
 from driver.worker import Failure
+from waiting import DEADLINE, eventually
 
 pytestmark = pytest.mark.simulated
 

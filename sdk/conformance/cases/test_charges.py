@@ -1,8 +1,6 @@
 """What stays charged after a request, where one row of wire.json cannot express the case."""
 
 import pytest
-from waiting import eventually
-
 from driver.chats import (
     ANTHROPIC,
     CHAT,
@@ -22,6 +20,7 @@ from driver.client import Client
 from driver.limited import LIBRARIES
 from driver.meters import COUNTERS, await_remaining, by_model, idle_stats, of_limits, per_day, per_minute
 from driver.worker import Failure
+from waiting import eventually
 
 pytestmark = pytest.mark.simulated
 

@@ -1,8 +1,6 @@
 """The callbacks `cost`, which prices a request, and `on_release`, which receives its figures."""
 
 import pytest
-from waiting import eventually
-
 from driver.chats import (
     ANTHROPIC,
     CHAT,
@@ -20,6 +18,7 @@ from driver.client import Client
 from driver.limited import LIBRARIES
 from driver.meters import COUNTERS, ONE_CHAT, PRICES, Bill, bill_of, create_priced, create_template, per_day
 from driver.worker import Callback
+from waiting import eventually
 
 pytestmark = [pytest.mark.simulated, pytest.mark.integrations(*LIBRARIES)]
 

@@ -1,15 +1,14 @@
 """The load that an integration estimates for a request. provider_cases.json has the rules in detail."""
 
 import pytest
-from ratequeue import presets
-from waiting import eventually
-
 from driver.chats import ANTHROPIC, AZURE, CHAT, OPENAI, chat, open_stream, reply, text, usage
 from driver.client import Client
 from driver.deployments import Deployment, Pool
 from driver.limited import LIBRARIES
 from driver.meters import COUNTERS, by_model, create_template, per_day, per_minute, usage_rows
 from driver.worker import Failure
+from ratequeue import presets
+from waiting import eventually
 
 pytestmark = pytest.mark.simulated
 

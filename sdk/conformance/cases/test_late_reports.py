@@ -3,10 +3,9 @@
 import time
 
 import pytest
-from waiting import eventually
-
 from driver.client import Client
-from driver.meters import Bill, bill_of, create_priced
+from driver.meters import Bill, bill_of, create_priced, usage_rows
+from waiting import eventually
 
 # Both of Python's clients leave the retries to one thread.
 pytestmark = [pytest.mark.simulated, pytest.mark.clients("blocking", "typescript")]
@@ -22,16 +21,18 @@ def failing_releases(scripted, node):
 
 def test_a_report_is_retried_for_minutes_without_its_outdated_feedback(worker, node, scripted):
     name, gateway = create_priced(node), failing_releases(scripted, node)
-    with Client(worker, gateway.url, retry_timeout_ms=1000).acquire(name, load=LOAD, ttl_ms=600_000) as lease:
+    with Client(worker, gateway.url, retry_timeout_ms=1000).acquire(name, load=LOAD) as lease:
         lease.call("report", USED)
         lease.release_with(outcome="throttled", retry_after_ms=60_000, observed={"leases": {"remaining": 0}})
     time.sleep(540)
     gateway.intercept = lambda _: None
 
-    node.await_stats(name, seconds=60, held=0)
+    # The lease has expired meanwhile, and the late report replaces the estimate.
+    eventually("the report arrives", lambda: usage_rows(node, name)[0]["spend"] == 40_100, seconds=60)
     assert bill_of(node, name) == Bill(40_100)
     assert scripted.received("release")[-1].body == {"used": USED, "outcome": "throttled", "retry_after_ms": 1}
-    assert worker.warnings == []
+    # TypeScript logs the expiry.
+    assert [warning for warning in worker.warnings if "lease-expired" not in warning] == []
 
 
 def test_a_report_that_is_not_delivered_in_ten_minutes_is_logged(worker, node, scripted):

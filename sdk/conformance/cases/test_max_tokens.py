@@ -4,13 +4,12 @@ A limit whose window is above a minute reserves the maximum for any provider, un
 """
 
 import pytest
-from ratequeue import presets
-from waiting import eventually
-
 from driver.chats import ANTHROPIC, AZURE, OPENAI, chat, open_stream, reply, usage
 from driver.client import Client
 from driver.meters import by_model, create_template, per_day, per_minute, usage_rows
 from driver.worker import Failure, as_done
+from ratequeue import presets
+from waiting import eventually
 
 pytestmark = pytest.mark.simulated
 

@@ -3,12 +3,11 @@
 import time
 
 import pytest
-from ratequeue import presets
-
 from driver.chats import ANTHROPIC, CHAT, OPENAI, chat, message_start, open_stream, reply, text, usage
 from driver.client import Client
 from driver.meters import await_remaining, by_model, create_template, idle_stats, of_limits, per_day, per_minute
 from driver.worker import PYTHON, Failure
+from ratequeue import presets
 
 pytestmark = pytest.mark.simulated
 

@@ -3,7 +3,6 @@
 import json
 
 import pytest
-
 from driver.chats import OPENAI, chat, encoded, open_stream, reply, stream, text, usage
 from driver.meters import COUNTERS, ONE_CHAT, Bill, bill_of, create_priced, per_minute
 

@@ -4,15 +4,14 @@ import json
 import time
 
 import pytest
-from ratequeue import presets
-from virtual_clock import bound
-
 from driver.chats import ANTHROPIC, CHAT, OPENAI, encoded, reply, stream, usage
 from driver.client import Client
 from driver.deployments import Deployment, Pool
 from driver.limited import LIBRARIES
 from driver.meters import COUNTERS, await_remaining, idle_stats, per_minute
 from driver.worker import Failure
+from ratequeue import presets
+from virtual_clock import bound
 
 pytestmark = pytest.mark.simulated
 

@@ -5,7 +5,6 @@ import hashlib
 import json
 
 import pytest
-
 from driver import table
 from driver.chats import CLOSED_PORT
 from driver.client import Client
