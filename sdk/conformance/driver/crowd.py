@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from .client import Client, Lease
@@ -28,6 +28,14 @@ def timed_outcome(client: Client, resource: str, **options: Any) -> tuple[str, f
     """Makes one acquire, and returns its outcome and its duration in seconds."""
     began = time.monotonic()
     return outcome_of(client.start_acquire(resource, **options)), time.monotonic() - began
+
+
+def leave_all(leases: Sequence[Lease]) -> None:
+    """Ends the blocks of one worker's leases at the same time."""
+    with leases[0].worker.simultaneously():
+        leaving = [lease.start_leave() for lease in leases]
+    for each in leaving:
+        each.result()
 
 
 class Crowd:

@@ -23,6 +23,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from ipaddress import IPv4Address
 from typing import Any, BinaryIO
 from urllib.parse import quote, unquote
@@ -57,7 +58,7 @@ class Request:
     def is_batch(self) -> bool:
         return self.path.endswith(":batch")
 
-    @property
+    @cached_property
     def items(self) -> list[Request]:
         """The single requests that a batch stands for, or this request alone."""
         return [self._item(body) for body in self.body["items"]] if self.is_batch else [self]
