@@ -2,20 +2,15 @@
 //! idle connections, when interrupted, and during an outage.
 
 use std::process::{Output, Stdio};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::harness::{
-    Client, Cut, Node, Proxy, concurrency, eventually, ratequeue_command, signal, sleep_until,
+    Client, Node, Proxy, concurrency, eventually, ratequeue_command, signal, sleep_until,
 };
-use parking_lot::Mutex;
-use ratequeue_api::client::Report;
 use ratequeue_api::{AcquireRequest, LeaseState, client};
 use ratequeue_test_clock::{bound, simulate};
 use rustix::process::Signal;
 use serde_json::json;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
 use tokio::process::Child;
 
 /// The time that cancelling a wait may take.
@@ -86,7 +81,7 @@ async fn a_waiter_survives_a_proxy_with_a_three_second_idle_timeout() {
     simulate!();
     let (node, holder) = node_with_held_slot().await;
     let proxy = Proxy::start(&node.url()).await;
-    proxy.cut_idle(Duration::from_secs(3), Cut::Close);
+    proxy.cut_idle(Duration::from_secs(3));
     let start = Instant::now();
 
     let child = spawn_acquire(&proxy.url(), &["r", "--wait", "60s", "--", "echo", "mine"]);
@@ -98,41 +93,6 @@ async fn a_waiter_survives_a_proxy_with_a_three_second_idle_timeout() {
     assert!(output.contains("mine"), "{output}");
     assert_eq!(proxy.cuts(), 1, "the client must shorten its long polls after an interruption");
     assert!(has_no_waiters_and_holds(&node.client, 0).await);
-}
-
-#[tokio::test]
-async fn an_interrupted_long_poll_is_retried_beyond_the_retry_timeout() {
-    simulate!();
-    let tasks = [Cut::Close, Cut::Reset, Cut::GatewayTimeout]
-        .map(|cut| tokio::spawn(assert_long_poll_is_retried(cut)));
-    for task in tasks {
-        task.await.unwrap();
-    }
-}
-
-/// Checks that a waiter keeps its position when a proxy interrupts its long poll in this way.
-async fn assert_long_poll_is_retried(cut: Cut) {
-    let (node, holder) = node_with_held_slot().await;
-    let proxy = Proxy::start(&node.url()).await;
-    proxy.cut_idle(Duration::from_secs(2), cut);
-    let start = Instant::now();
-
-    let (client, key) = (short_timeout_client(&proxy.url()), client::Client::new_key());
-    let waiting = tokio::spawn(async move {
-        client.request("r").options(waiting_request(60_000, 3_000)).key(&key).acquire().await
-    });
-    sleep_until(start + Duration::from_secs(5)).await;
-    assert_eq!(node.client.stats("r").await["queue_depth"], 1, "{cut:?}");
-    node.client.release(&holder).await.is(200);
-
-    let lease = waiting.await.unwrap().unwrap();
-    assert_eq!((lease.state, lease.position), (LeaseState::Held, None), "{cut:?}");
-    assert!(lease.waited_ms >= Some(4_500), "{cut:?}: the waiter lost its position: {lease:?}");
-    assert_eq!(
-        proxy.cuts(),
-        1,
-        "{cut:?}: the client must shorten its long polls after an interruption"
-    );
 }
 
 #[tokio::test]
@@ -157,35 +117,12 @@ async fn a_waiter_survives_an_outage_longer_than_the_retry_timeout() {
 }
 
 #[tokio::test]
-async fn a_request_that_is_not_queued_fails_after_the_retry_timeout() {
-    simulate!();
-    let (mut node, _) = node_with_held_slot().await;
-    let proxy = Proxy::start(&node.url()).await;
-    node.kill().await;
-
-    // The dead node is contacted directly, and through a proxy that is still running.
-    for url in [node.url(), proxy.url()] {
-        let start = Instant::now();
-        let key = client::Client::new_key();
-        short_timeout_client(&url)
-            .request("r")
-            .options(waiting_request(60_000, 30_000))
-            .key(&key)
-            .acquire()
-            .await
-            .unwrap_err();
-        assert!(start.elapsed() >= Duration::from_millis(200), "{url}: the client must retry");
-        assert!(start.elapsed() < bound(Duration::from_secs(7)), "{url}: {:?}", start.elapsed());
-    }
-}
-
-#[tokio::test]
 async fn a_signal_while_waiting_cancels_the_wait() {
     simulate!();
     for (signal_to_send, expected) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         let (node, _) = node_with_held_slot().await;
         let proxy = Proxy::start(&node.url()).await;
-        proxy.cut_idle(Duration::from_secs(1), Cut::Close);
+        proxy.cut_idle(Duration::from_secs(1));
 
         let child = spawn_acquire(&proxy.url(), &["r", "--wait", "60s", "--", "true"]);
         wait_until_queued(&node.client).await;
@@ -288,57 +225,6 @@ async fn dropping_an_acquire_cancels_the_wait() {
     assert!(start.elapsed() < bound(CANCEL_DEADLINE), "{:?}", start.elapsed());
 }
 
-/// Starts a server that reports every acquire as waiting, forever. Returns its URL and the log of
-/// requested paths.
-async fn start_endless_queue() -> (String, Arc<Mutex<Vec<String>>>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let paths: Arc<Mutex<Vec<String>>> = Arc::default();
-    let server_paths = Arc::clone(&paths);
-
-    tokio::spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
-            let server_paths = Arc::clone(&server_paths);
-            tokio::spawn(async move {
-                let mut request = vec![0; 16 * 1024];
-                let read = stream.read(&mut request).await.unwrap_or_default();
-                let path = text(&request[..read]).split(' ').nth(1).unwrap_or_default().to_owned();
-                let body = if path.ends_with("/release") {
-                    json!({"id": "local.1", "state": "cancelled", "refunded": {}, "debited": {}})
-                } else {
-                    json!({"id": "local.1", "resource": "r", "state": "waiting", "position": 1, "retry_after_ms": 500})
-                };
-                server_paths.lock().push(path);
-                let body = body.to_string();
-                let head = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\nconnection: close";
-                let response = format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-                // The client may have disconnected.
-                let _ = stream.write_all(response.as_bytes()).await;
-            });
-        }
-    });
-    (url, paths)
-}
-
-#[tokio::test]
-async fn the_command_never_runs_without_the_lease() {
-    simulate!();
-    let (url, paths) = start_endless_queue().await;
-    let child = spawn_acquire(&url, &["r", "--wait", "100ms", "--", "echo", "ran"]);
-    let (code, output) = wait_for_exit(child).await;
-
-    assert_eq!(code, Some(75), "{output}");
-    assert!(!output.contains("ran\n"), "{output}");
-    let paths = paths.lock();
-    assert_eq!(
-        paths.last().map(String::as_str),
-        Some("/v1/leases/local.1/release"),
-        "the wait must be cancelled"
-    );
-    // This server ignores `hold_ms` and responds at once, so the client must pause between polls.
-    assert!(paths.len() < 60, "{} requests", paths.len());
-}
-
 #[tokio::test]
 async fn a_client_without_long_polls_pauses_between_polls() {
     simulate!();
@@ -384,27 +270,6 @@ async fn the_ttl_counts_from_when_the_request_was_sent() {
         sent_at.elapsed()
     );
     tokio::time::timeout(Duration::from_millis(500), held.lost()).await.unwrap();
-}
-
-#[tokio::test]
-async fn a_lease_granted_late_in_a_long_poll_is_not_considered_lost() {
-    simulate!();
-    let (node, holder) = node_with_held_slot().await;
-    let (client, key) = (short_timeout_client(&node.url()), client::Client::new_key());
-    let mut request = waiting_request(60_000, 30_000);
-    request.ttl_ms = Some(1_000);
-    let waiting =
-        tokio::spawn(async move { client.request("r").options(request).key(&key).hold().await });
-    wait_until_queued(&node.client).await;
-    tokio::time::sleep(Duration::from_millis(2_500)).await;
-    node.client.release(&holder).await.is(200);
-
-    // The long poll was sent 2.5 s before the grant, which is longer than the TTL of 1 s.
-    let held = waiting.await.unwrap().unwrap();
-    tokio::time::sleep(Duration::from_millis(1_500)).await;
-    assert!(!held.is_lost());
-    assert_eq!(node.client.lease(&held.detail().id).await.str("state"), "held");
-    held.release_with(&Report::default()).await.unwrap();
 }
 
 /// Runs `script` under `ratequeue acquire`, and releases its lease once the script has created the

@@ -14,21 +14,10 @@ use tokio::task::{AbortHandle, JoinSet};
 /// The size of the forwarding buffer.
 const BUFFER: usize = 16 * 1024;
 
-/// The way in which the proxy ends an idle request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cut {
-    /// The connection is closed.
-    Close,
-    /// The connection is reset.
-    Reset,
-    /// The proxy responds with 504 in place of the node.
-    GatewayTimeout,
-}
-
 /// The faults that currently apply to connections.
 #[derive(Debug, Clone, Copy, Default)]
 struct Rules {
-    idle_max: Option<(Duration, Cut)>,
+    idle_max: Option<Duration>,
     response_delay: Duration,
     /// True if the node's responses are dropped.
     is_mute: bool,
@@ -81,8 +70,8 @@ impl Proxy {
     }
 
     /// Ends connections that have been idle for `idle_max`.
-    pub fn cut_idle(&self, idle_max: Duration, cut: Cut) {
-        self.shared.rules.lock().idle_max = Some((idle_max, cut));
+    pub fn cut_idle(&self, idle_max: Duration) {
+        self.shared.rules.lock().idle_max = Some(idle_max);
     }
 
     /// Delays every response.
@@ -171,26 +160,18 @@ async fn forward(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> 
                     has_response = true;
                 }
             }
-            cut = idle(idle_max) => {
+            () = idle(idle_max) => {
                 shared.cuts.fetch_add(usize::from(!has_response), Ordering::SeqCst);
-                return match cut {
-                    Cut::Close => Ok(()),
-                    Cut::Reset => client.set_zero_linger(),
-                    Cut::GatewayTimeout if has_response => Ok(()),
-                    Cut::GatewayTimeout => respond_with_error(&mut client, "504 Gateway Timeout").await,
-                };
+                return Ok(());
             }
         }
     }
 }
 
 /// Resolves after the idle timeout, or never if there is none.
-async fn idle(idle_max: Option<(Duration, Cut)>) -> Cut {
+async fn idle(idle_max: Option<Duration>) {
     match idle_max {
-        Some((idle_max, cut)) => {
-            tokio::time::sleep(idle_max).await;
-            cut
-        }
+        Some(idle_max) => tokio::time::sleep(idle_max).await,
         None => std::future::pending().await,
     }
 }

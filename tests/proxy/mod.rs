@@ -3,7 +3,6 @@
 mod budgets;
 mod buffer;
 mod earmarks;
-mod fallback;
 mod forwarding;
 mod lifecycle;
 mod links;

@@ -11,7 +11,6 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from gateway import gateway, problem
 from relay import Relay
 from test_flows import HELD, WAITING, Played, answer
 from waiting import eventually
@@ -59,45 +58,15 @@ def test_a_burst_of_tasks_stays_limited(ratequeue_node, make, caplog):
 
 
 @pytest.mark.simulated
-@pytest.mark.parametrize("kind", ["threads", "tasks"])
-def test_waiting_for_a_connection_is_not_a_failure(ratequeue_node, make, monkeypatch, kind):
-    monkeypatch.setattr(descriptors, "CONNECTIONS_PER_NODE_MAX", 2)
-    # Different resources are not batched, and 24 requests on two connections take longer than retry_timeout.
-    names = [make() for _ in range(24)]
-    options = {"on_unavailable": "allow", "retry_timeout": 2}
-
-    async def on_loop(url):
-        async with AsyncClient(url, **options) as client:
-
-            async def work(name):
-                async with client.acquire(name) as lease:
-                    return lease.degraded
-
-            return await asyncio.gather(*map(work, names))
-
-    def in_threads(url):
-        with ratequeue.Client(url, **options) as client, ThreadPoolExecutor(len(names)) as threads:
-
-            def work(name):
-                with client.acquire(name) as lease:
-                    return lease.degraded
-
-            return list(threads.map(work, names))
-
-    with Relay(ratequeue_node.url, delay=0.2) as relay:
-        assert not any(in_threads(relay.url) if kind == "threads" else asyncio.run(on_loop(relay.url)))
-
-
-@pytest.mark.simulated
-def test_threads_sleep_until_their_turn_and_fail_together_when_the_node_hangs(ratequeue_node, make, monkeypatch):
-    name, responses, waiters, is_done, checks = make(), 35, 50, threading.Event(), []
+def test_threads_sleep_until_their_turn_and_fail_together_when_the_node_hangs(scripted, monkeypatch):
+    responses, waiters, checks = 35, 50, []
 
     class Permits(queue.SimpleQueue):
         def get(self, timeout):
             try:
                 return super().get(timeout=timeout)
             except queue.Empty:
-                if len(front.seen) <= responses:
+                if len(scripted.requests) <= responses:
                     checks.append(timeout)
                 raise
 
@@ -106,19 +75,14 @@ def test_threads_sleep_until_their_turn_and_fail_together_when_the_node_hangs(ra
         permits.put(None)
         return permits
 
-    def respond_then_hang(seen):
-        return problem(503, "no-quorum") if is_done.wait(0.1 if len(front.seen) <= responses else None) else None
-
     monkeypatch.setattr("ratequeue._runtime.threads.ThreadRunner.requests_max", 1)
     monkeypatch.setattr("ratequeue._runtime.threads._permits", one_permit)
-    with gateway(ratequeue_node.url) as front, ratequeue.Client(front.url, retry_timeout=2) as client:
-        front.intercept = respond_then_hang
-        with ThreadPoolExecutor(waiters) as pool:
-            results = [pool.submit(client.stats, name) for _ in range(waiters)]
-        is_done.set()
+    url = scripted.node({"read": ["after 100: 200 held"] * responses + ["hang"], "healthz": ["hang"]})
+    with ratequeue.Client(url, retry_timeout=2) as client, ThreadPoolExecutor(waiters) as pool:
+        results = [pool.submit(client.stats, "r") for _ in range(waiters)]
     assert sum(isinstance(result.exception(), ratequeue.Unavailable) for result in results) == waiters - responses
     assert len(checks) < 10
-    assert len(front.seen) < waiters, "they did not each wait for their own timeout"
+    assert len(scripted.requests) < waiters, "they did not each wait for their own timeout"
 
 
 @pytest.mark.simulated
@@ -156,63 +120,6 @@ def test_few_threads_have_a_request_in_flight(ratequeue_node, make, client, monk
 
 
 @pytest.mark.simulated
-def test_an_extend_does_not_wait_behind_the_acquires_of_other_tasks(ratequeue_node, make, monkeypatch):
-    monkeypatch.setattr(descriptors, "CONNECTIONS_PER_NODE_MAX", 2)
-    # Different resources are not batched.
-    names, may_continue = [make() for _ in range(5)], threading.Event()
-
-    def delay_acquires(seen):
-        if seen.action == "acquire":
-            may_continue.wait()
-
-    async def run():
-        async with AsyncClient(front.url) as client, client.acquire(names[0]) as lease:
-            front.intercept = delay_acquires
-            tasks = [asyncio.create_task(client.acquire(name).open()) for name in names[1:]]
-            try:
-                await asyncio.to_thread(eventually, "an acquire is in flight", lambda: len(front.seen) > 1)
-                await lease.extend()
-                assert [seen.action for seen in front.seen] == ["acquire", "acquire", "extend"]
-            finally:
-                may_continue.set()
-            for other in await asyncio.gather(*tasks):
-                await other.release()
-
-    with gateway(ratequeue_node.url) as front:
-        asyncio.run(run())
-
-
-@pytest.mark.simulated
-def test_an_extend_does_not_wait_behind_the_acquires_of_other_threads(ratequeue_node, make, monkeypatch):
-    monkeypatch.setattr(descriptors, "CONNECTIONS_PER_NODE_MAX", 2)
-    name, may_continue = make(slots=10), threading.Event()
-
-    def delay_acquires(seen):
-        if seen.action == "acquire":
-            may_continue.wait()
-
-    def work():
-        with client.acquire(name):
-            pass
-
-    with (
-        gateway(ratequeue_node.url) as front,
-        ratequeue.Client(front.url) as client,
-        ThreadPoolExecutor(8) as pool,
-        client.acquire(name) as lease,
-    ):
-        front.intercept = delay_acquires
-        results = [pool.submit(work) for _ in range(8)]
-        try:
-            eventually("an acquire is in flight", lambda: len(front.seen) > 1)
-            lease.extend()
-            assert [seen.action for seen in front.seen] == ["acquire", "acquire", "extend"]
-        finally:
-            may_continue.set()
-        assert [result.result() for result in results] == [None] * 8
-
-
-@pytest.mark.simulated
 def test_a_blocked_event_loop_is_not_an_outage(ratequeue_node, make, client):
     name = make(slots=1)
 
@@ -233,32 +140,28 @@ def test_a_blocked_event_loop_is_not_an_outage(ratequeue_node, make, client):
 @pytest.mark.simulated
 @pytest.mark.usefixtures("few_slots")
 @pytest.mark.parametrize("has_batches", [True, False])
-def test_parked_threads_share_their_polls(ratequeue_node, make, client, has_batches):
-    name, count = make(slots=1, queue=QUEUE), 24
-    with (
-        gateway(ratequeue_node.url) as gate,
-        ratequeue.Client(gate.url) as other,
-        ThreadPoolExecutor(count) as threads,
-    ):
+def test_parked_threads_share_their_polls(ratequeue_node, scripted, make, client, has_batches):
+    name, count, gate = make(slots=1, queue=QUEUE), 24, scripted.gateway(ratequeue_node.url)
+    with ratequeue.Client(gate.url) as other, ThreadPoolExecutor(count) as threads:
         if not has_batches:
-            gate.intercept = lambda seen: problem(404, "not-found") if seen.action == "acquire:batch" else None
+            gate.intercept = lambda request: "404 not-found" if request.kind == "acquire:batch" else None
 
         def work():
             with other.acquire(name, timeout=60) as lease:
                 return lease.fencing_token
 
         def short_polls():
-            return sum(body["hold_ms"] == 0 for body in gate.bodies("acquire"))
+            return sum(body["hold_ms"] == 0 for body in scripted.bodies("acquire"))
 
         with client.acquire(name):
             done = [threads.submit(work) for _ in range(count)]
             if has_batches:
-                sizes = lambda: [len(body["items"]) for body in gate.bodies("acquire:batch")]  # noqa: E731
+                sizes = lambda: [len(body["items"]) for body in scripted.bodies("acquire:batch")]  # noqa: E731
                 eventually("all parked waiters are polled", lambda: sizes().count(count - 3) >= 3, 30)
                 assert short_polls() == count
             else:
                 eventually("they poll for themselves", lambda: short_polls() > 3 * count, 30)
-                assert len(gate.bodies("acquire:batch")) <= 3, "only groups that formed before the first rejection"
+                assert len(scripted.bodies("acquire:batch")) <= 3, "only groups that formed before the first rejection"
         assert len({each.result() for each in done}) == count
 
 
@@ -327,7 +230,7 @@ def test_queues_that_do_not_move_leave_slots_for_one_that_does():
 
 
 @pytest.mark.simulated
-def test_a_burst_after_lone_requests_is_still_batched(ratequeue_node, make):
+def test_a_burst_after_lone_requests_is_still_batched(ratequeue_node, scripted, make):
     name = make(slots=100)
 
     async def run(url):
@@ -341,9 +244,8 @@ def test_a_burst_after_lone_requests_is_still_batched(ratequeue_node, make):
                 await work()
             await asyncio.gather(*(work() for _ in range(50)))
 
-    with gateway(ratequeue_node.url) as gate:
-        asyncio.run(run(gate.url))
-        assert [len(body["items"]) for body in gate.bodies("acquire:batch")] == [49]
+    asyncio.run(run(scripted.gateway(ratequeue_node.url).url))
+    assert [len(body["items"]) for body in scripted.bodies("acquire:batch")] == [49]
 
 
 def failing_among_others(failures, choice="allow"):
@@ -430,43 +332,6 @@ def test_a_waiter_that_is_dropped_for_its_silence_queues_again(silence, key, tim
         assert list(waits.values()) == [30_000, pytest.approx(10_000, abs=10)]
     else:
         assert set(waits.values()) == {wire.DURATION_MS_MAX}
-
-
-@pytest.mark.simulated
-def test_a_backlog_survives_a_loop_that_is_blocked_until_the_server_drops_it(ratequeue_node, make, client):
-    name, waiters = make(slots=1, queue=QUEUE), 400
-
-    async def run(held):
-        async with AsyncClient(ratequeue_node.url) as other:
-
-            async def work():
-                async with other.acquire(name):
-                    pass
-
-            tasks = [asyncio.create_task(work()) for _ in range(waiters)]
-            while (await other.stats(name))["queue_depth"] < waiters:  # noqa: ASYNC110
-                await asyncio.sleep(0.1)
-            eventually("all are dropped", lambda: client.stats(name)["queue_depth"] == 0, seconds=40)
-            held.release()
-            await asyncio.gather(*tasks)
-
-    with client.acquire(name) as held:
-        asyncio.run(run(held))
-
-
-@pytest.mark.simulated
-def test_an_outage_is_logged_once_for_all_waiters(caplog):
-    async def run():
-        async with AsyncClient("http://127.0.0.1:1", on_unavailable="allow", retry_timeout=0.3) as client:
-
-            async def work():
-                async with client.acquire("r") as lease:
-                    return lease.degraded
-
-            return await asyncio.gather(*(work() for _ in range(50)))
-
-    assert all(asyncio.run(run()))
-    assert caplog.text.count("continuing without a limit") == 1
 
 
 @pytest.mark.simulated

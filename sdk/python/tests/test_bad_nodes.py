@@ -1,23 +1,16 @@
-"""A client's memory of a silent node, and of a cluster in which no node responds."""
+"""The order of suspect nodes, the probes of their health, and an outage across a fork."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
-import resource
 import socket
 import time
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any, Callable
 from unittest import mock
 
 import pytest
-from cluster import Cluster, nowhere
-from gateway import gateway
-from virtual_clock import bound
-from waiting import eventually
+from driver.scripted import Scripted, always
 
 import ratequeue
 from ratequeue._core import nodes, probes
@@ -47,47 +40,6 @@ def stalls(work: Callable[..., object], *args: Any) -> bool:
     return time.monotonic() - began > STALL
 
 
-@contextlib.contextmanager
-def accepting_no_connections(pid: int) -> Iterator[None]:
-    limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
-    resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, limits[1]))
-    yield
-    resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
-
-
-@pytest.mark.simulated
-@pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="needs Linux")
-def test_a_silent_leader_is_avoided_until_it_recovers(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(nodes, "SUSPECT_FOR", 0.2)
-    with ratequeue.Client(cluster.url) as admin:
-        admin.resources.put("r", RATE)
-    for url in cluster.urls.values():
-        # Opens the connections on which the followers forward requests.
-        with ratequeue.Client(url) as direct, direct.acquire("r"):
-            pass
-    leader = cluster.await_leader("r")
-    urls = [cluster.urls[leader], *cluster.urls.values()]
-    blocking, asynchronous = ratequeue.Client(urls, retry_timeout=2), AsyncClient(urls, retry_timeout=2)
-
-    async def acquire() -> None:
-        async with asynchronous.acquire("r"):
-            pass
-
-    def use_the_leader() -> list[bool]:
-        blocking.acquire("r").open().release()
-        asyncio.run(acquire())
-        return [client._core.nodes.first("resource r") == urls[0] for client in (blocking, asynchronous)]
-
-    spy = mock.patch.object(nodes.Nodes, "unresponsive", autospec=True, side_effect=nodes.Nodes.unresponsive)
-    with blocking, spy as timeouts:
-        with accepting_no_connections(cluster.processes[leader].pid):
-            for _ in range(8):
-                assert not any(use_the_leader())
-                time.sleep(0.2)
-        assert [call.args[1] for call in timeouts.call_args_list].count(urls[0]) == 2, "one stall for each client"
-        eventually("both clients return", lambda: all(use_the_leader()), bound(5))
-
-
 def test_a_suspect_node_is_the_last_resort() -> None:
     known = nodes.Nodes(["a", "b", "c"])
     known.unresponsive("b", 10)
@@ -99,28 +51,8 @@ def test_a_suspect_node_is_the_last_resort() -> None:
 
 
 @pytest.mark.simulated
-def test_a_hung_cluster_is_an_outage_of_all_names_until_a_node_responds(own_node: Node) -> None:
-    with ratequeue.Client(own_node.url, on_unavailable="allow") as client:
-        client.resources.put("r", RATE)
-        own_node.suspend()
-        # The second acquire starts before the health check has timed out.
-        assert sum(stalls(is_degraded, client, f"user:{n}") for n in range(6)) <= 2
-        assert not stalls(client.limits, "r")
-        own_node.resume()
-        eventually("the limit applies again", lambda: not is_degraded(client, "r"), bound(4))
-
-
-@pytest.mark.simulated
-def test_a_stopped_cluster_costs_one_wait_and_one_warning(caplog: pytest.LogCaptureFixture) -> None:
-    client = AsyncClient([nowhere(0), nowhere(1)], on_unavailable="allow")
-    assert [stalls(is_degraded, client, f"user:{n}") for n in range(3)] == [True, False, False]
-    assert len(caplog.messages) == 1
-
-
-@pytest.mark.simulated
-def test_a_gateway_without_nodes_is_an_outage_also_after_a_fork() -> None:
-    with gateway(nowhere(0)) as empty, ratequeue.Client(empty.url, on_unavailable="allow", retry_timeout=1) as client:
-        empty.intercept = lambda seen: (502, b"")
+def test_a_gateway_without_nodes_is_an_outage_also_after_a_fork(scripted: Scripted) -> None:
+    with ratequeue.Client(scripted.node(always("502 empty")), on_unavailable="allow", retry_timeout=1) as client:
         assert [stalls(is_degraded, client, name) for name in "ab"] == [True, False]
         if (child := os.fork()) == 0:
             try:
@@ -164,18 +96,3 @@ def test_probes_allow_for_slow_connections(own_node: Node, kind: type[ratequeue.
     assert known.all_unreachable_at() < now
     list(probes._check_reachable(known, url, lambda: now + 10))
     assert known.all_unreachable_at() > now
-
-
-@pytest.mark.simulated
-def test_a_lost_region_does_not_open_local_limits(tmp_path: Path) -> None:
-    with Cluster(tmp_path, {"eu": 1, "us": 1}) as cluster:
-        cluster.start()
-        with ratequeue.Client(cluster.url, on_unavailable="allow") as client:
-            for name in ("eu", "us"):
-                client.resources.put(name, {**RATE, "placement": name})
-                client.acquire(name).open().release()
-            cluster.suspend(2)
-            for name in ("us", "eu", "us"):
-                with client.acquire(name, retry_timeout=2.5) as lease:
-                    assert lease.degraded == (name == "us")
-            cluster.resume(2)

@@ -12,7 +12,6 @@ import openai
 import pytest
 from budgets import CACHED, CAP, LOAD, ONE_CALL, PRICES, spent
 from cluster import nowhere
-from gateway import gateway, problem
 from test_wrap import CHAT, PATH, SDKS, chat, done, drain, each_library, each_sdk
 
 import ratequeue
@@ -57,7 +56,7 @@ def test_a_lease_has_its_charges_and_its_final_spend(priced, client):
     assert lease.spend == 10
 
 
-def test_batched_releases_have_a_bill_only_with_prices(priced, setup, ratequeue_node):
+def test_batched_releases_have_a_bill_only_with_prices(priced, setup, ratequeue_node, scripted):
     paid, free = priced(), setup()
 
     async def run(url):
@@ -68,9 +67,8 @@ def test_batched_releases_have_a_bill_only_with_prices(priced, setup, ratequeue_
             await asyncio.gather(*(lease.release() for lease in leases))
             return [lease.spend for lease in leases]
 
-    with gateway(ratequeue_node.url) as proxy:
-        assert asyncio.run(run(proxy.url)) == [2500, 2500, None]
-        assert [item.get("billed") for item in proxy.bodies("release:batch")[0]["items"]] == [BILLED, BILLED, None]
+    assert asyncio.run(run(scripted.gateway(ratequeue_node.url).url)) == [2500, 2500, None]
+    assert [item.get("billed") for item in scripted.bodies("release:batch")[0]["items"]] == [BILLED, BILLED, None]
 
 
 @pytest.mark.parametrize(
@@ -271,21 +269,20 @@ def test_every_preset_needs_only_three_prices(preset, priced, client):
     assert (spent(s), sum(row["used"] for row in client.daily_usage(prefix=s.name))) == (ONE_CALL, 30)
 
 
-def test_the_error_of_a_budget_says_nothing_about_the_resource(priced, client, ratequeue_node):
-    s = priced()
+def test_the_error_of_a_budget_says_nothing_about_the_resource(priced, client, ratequeue_node, scripted):
+    s, proxy = priced(), scripted.gateway(ratequeue_node.url)
     client.resources.put(s.prefix + "small", {"limits": {"cap": {"kind": "rate", "quota": 50, "window_ms": 60_000}}})
     with (
-        gateway(ratequeue_node.url) as proxy,
         ratequeue.Client(proxy.url) as worker,
         ratequeue.wrap(httpx.Client(), s.name.replace("/m", "/{model}"), client=worker) as http,
     ):
         # A client that cannot read the resource takes its capacity from rejections.
-        proxy.intercept = lambda seen: problem(403, "forbidden") if seen.action.endswith("%2Fm") else None
+        proxy.intercept = lambda request: "403 forbidden" if request.path.endswith("%2Fm") else None
         with ratequeue.options(metadata={"user": "small"}), pytest.raises(ratequeue.LoadTooLarge) as raised:
             http.post(s.url + PATH, json=CHAT)
         assert raised.value.budget == s.prefix + "small"
         http.post(s.url + PATH, json=CHAT)
-        assert [body["load"] for body in proxy.bodies("acquire")] == [{"input": 10, "output": 100}] * 2
+        assert [body["load"] for body in scripted.bodies("acquire")] == [{"input": 10, "output": 100}] * 2
 
         # The model of a form is sent without a lease if its own resource is missing.
         client.resources.patch(s.name, {"budgets": ["absent"]})

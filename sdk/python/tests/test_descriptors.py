@@ -19,37 +19,40 @@ url, name, count = sys.argv[1], sys.argv[2], int(sys.argv[3])
 resource.setrlimit(resource.RLIMIT_NOFILE, (int(sys.argv[4]), resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
 """
 # The first holders wait until everyone else is queued. Opening a file stands for the application's own connection.
+# Each program prints how many of its waiters were granted the lease with which they had first queued.
 PROGRAMS = {
     "asyncio": """
 async def main():
     async with ratequeue.aio.AsyncClient(url) as client:
         async def work():
-            async with client.acquire(name, timeout=120):
+            async with client.acquire(name, timeout=120) as lease:
                 open(os.devnull).close()
-            return 1
+            return lease.id
         holders = [await client.acquire(name).open() for _ in range(10)]
         done = asyncio.gather(*(work() for _ in range(count)))
         while (await client.stats(name))["queue_depth"] < count and not done.done():
             await asyncio.sleep(0.1)
+        queued = {lease["id"] async for lease in client.leases(name, "waiting")}
         await asyncio.sleep(float(sys.argv[5]))
         await asyncio.gather(*(holder.release() for holder in holders))
-        print(sum(await done))
+        print(len(queued.intersection(await done)))
 asyncio.run(main())
 """,
     "threads": """
 with ratequeue.Client(url) as client, ThreadPoolExecutor(count) as threads:
     def work():
-        with client.acquire(name, timeout=120):
+        with client.acquire(name, timeout=120) as lease:
             open(os.devnull).close()
-        return 1
+        return lease.id
     holders = [client.acquire(name).open() for _ in range(10)]
     done = [threads.submit(work) for _ in range(count)]
     while client.stats(name)["queue_depth"] < count and not any(each.done() for each in done):
         time.sleep(0.1)
+    queued = {lease["id"] for lease in client.leases(name, "waiting")}
     time.sleep(float(sys.argv[5]))
     for holder in holders:
         holder.release()
-    print(sum(each.result() for each in done))
+    print(len(queued.intersection(each.result() for each in done)))
 """,
 }
 

@@ -11,14 +11,14 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Callable, Optional
+from typing import Any, Callable
 
 import httpx
 import openai
 import provider
 import pytest
 from cluster import Cluster
-from gateway import Gateway, Reply, Seen, gateway, problem
+from driver.scripted import Gateway, Request, Scripted
 from test_regions import Watched
 from waiting import eventually
 
@@ -45,9 +45,8 @@ def name(make: Callable[..., str]) -> str:
 
 
 @pytest.fixture
-def gate(ratequeue_node: Node) -> Iterator[Gateway]:
-    with gateway(ratequeue_node.url) as gate:
-        yield gate
+def gate(ratequeue_node: Node, scripted: Scripted) -> Gateway:
+    return scripted.gateway(ratequeue_node.url)
 
 
 def attempts() -> Iterator[None]:
@@ -82,8 +81,8 @@ def stalled(gate: Gateway) -> Iterator[threading.Event]:
     """Holds the first release at the gateway until the block ends. The event is set when it arrives."""
     arrived, proceed = threading.Event(), threading.Event()
 
-    def intercept(seen: Seen) -> None:
-        if seen.action.startswith("release") and not arrived.is_set():
+    def intercept(request: Request) -> None:
+        if request.kind.startswith("release") and not arrived.is_set():
             arrived.set()
             proceed.wait(30)
 
@@ -114,7 +113,9 @@ def test_grants_survive_round_trips(client: ratequeue.Client, name: str) -> None
 
 
 @pytest.mark.usefixtures("no_lag_bound")
-def test_blocks_end_without_waiting_and_close_sends_a_batch(ratequeue_node: Node, gate: Gateway, name: str) -> None:
+def test_blocks_end_without_waiting_and_close_sends_a_batch(
+    ratequeue_node: Node, scripted: Scripted, gate: Gateway, name: str
+) -> None:
     with ratequeue.Client(gate.url) as client:
         held = [fast_acquire(client, name) for _ in range(3)]
         with stalled(gate) as arrived:
@@ -125,7 +126,7 @@ def test_blocks_end_without_waiting_and_close_sends_a_batch(ratequeue_node: Node
                 assert lease.released
             assert {state(ratequeue_node, lease.id) for _, lease in held} == {"held"}
     assert {state(ratequeue_node, lease.id) for _, lease in held} == {"released"}
-    assert gate.bodies("release:batch") == [{"items": [{"id": lease.id, "used": 7} for _, lease in held[1:]]}]
+    assert scripted.bodies("release:batch") == [{"items": [{"id": lease.id, "used": 7} for _, lease in held[1:]]}]
 
 
 @pytest.mark.usefixtures("no_lag_bound")
@@ -153,7 +154,7 @@ def test_the_caller_waits(
 
 @pytest.mark.usefixtures("no_lag_bound")
 def test_observed_limits_join_the_next_batch_when_every_sender_is_busy(
-    ratequeue_node: Node, gate: Gateway, make: Callable[..., str], monkeypatch: pytest.MonkeyPatch
+    ratequeue_node: Node, scripted: Scripted, gate: Gateway, make: Callable[..., str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(releases, "SENDERS_MAX", 1)
     name = make(grants="fast", limits={"rpm": {"kind": "rate", "quota": 10**6, "window_ms": 60_000, "cost": "one"}})
@@ -165,8 +166,8 @@ def test_observed_limits_join_the_next_batch_when_every_sender_is_busy(
             fast.append(body["id"])
         return body
 
-    def stall_the_first_fast_release(seen: Seen) -> None:
-        if seen.action == "release" and len(fast) == 1:
+    def stall_the_first_fast_release(request: Request) -> None:
+        if request.kind == "release" and len(fast) == 1:
             arrived.set()
             proceed.wait(30)
 
@@ -184,7 +185,7 @@ def test_observed_limits_join_the_next_batch_when_every_sender_is_busy(
                     break
             assert {state(ratequeue_node, lease_id) for lease_id in fast} == {"held"}
             proceed.set()
-    [batch] = gate.bodies("release:batch")
+    [batch] = scripted.bodies("release:batch")
     assert [(item["id"], "observed" in item) for item in batch["items"]] == [(lease_id, True) for lease_id in fast[1:]]
 
 
@@ -201,8 +202,8 @@ def test_failures_are_logged_and_spare_the_other_leases(
             leave(held[1][0])
             leave(held[2][0])
             # The gateway has no batch route, and denies the release that follows.
-            replies: Iterator[Optional[Reply]] = iter([(404, b""), problem(403, "forbidden")])
-            gate.intercept = lambda seen: next(replies, None)
+            replies = iter(["404 empty", "403 forbidden"])
+            gate.intercept = lambda _: next(replies, None)
     assert f"lease {denied.id} could not be released" in caplog.text
     assert (state(ratequeue_node, denied.id), state(ratequeue_node, other.id)) == ("held", "released")
 
@@ -210,7 +211,7 @@ def test_failures_are_logged_and_spare_the_other_leases(
 def test_an_outage_is_logged(gate: Gateway, name: str, caplog: pytest.LogCaptureFixture) -> None:
     with ratequeue.Client(gate.url, retry_timeout=1) as client:
         block, lease = fast_acquire(client, name)
-        gate.intercept = lambda seen: problem(503, "no-quorum")
+        gate.intercept = lambda _: "503 no-quorum"
         leave(block)
         eventually("a warning", lambda: f"lease {lease.id} could not be released" in caplog.text)
 
@@ -259,7 +260,9 @@ def test_a_process_and_its_worker_flush_at_exit(ratequeue_node: Node, name: str)
     assert result.stderr == ""
 
 
-def test_a_wrapped_client_returns_before_its_release(ratequeue_node: Node, gate: Gateway, name: str) -> None:
+def test_a_wrapped_client_returns_before_its_release(
+    ratequeue_node: Node, scripted: Scripted, gate: Gateway, name: str
+) -> None:
     granted: list[dict[str, Any]] = []
 
     def record(body: Any) -> Any:
@@ -274,8 +277,8 @@ def test_a_wrapped_client_returns_before_its_release(ratequeue_node: Node, gate:
             wrapped = ratequeue.wrap(plain, name, client=client)
             proceed = threading.Event()
 
-            def stall_fast_releases(seen: Seen) -> None:
-                if seen.action == "release" and any(body.get("fast") for body in granted):
+            def stall_fast_releases(request: Request) -> None:
+                if request.kind == "release" and any(body.get("fast") for body in granted):
                     proceed.wait(30)
 
             gate.intercept = stall_fast_releases
@@ -288,7 +291,7 @@ def test_a_wrapped_client_returns_before_its_release(ratequeue_node: Node, gate:
             assert state(ratequeue_node, lease_id) == "held"
             proceed.set()
     assert state(ratequeue_node, lease_id) == "released"
-    assert gate.bodies("release")[-1]["used"]["output"] == 20
+    assert scripted.bodies("release")[-1]["used"]["output"] == 20
 
 
 def test_a_global_resource_is_acquired_at_one_node_of_each_region(tmp_path: Path) -> None:

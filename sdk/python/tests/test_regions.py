@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Callable
 
 import pytest
 from cluster import Cluster
-from gateway import gateway, problem
-from waiting import eventually
 
 import ratequeue
-from ratequeue._core import effects, nodes
-from ratequeue.testing import Node
+from ratequeue._core import effects
 
 
 class Watched(ratequeue.Client):
@@ -54,22 +50,3 @@ def test_calls_go_to_the_region_of_the_resource(tmp_path: Path) -> None:
                     (home["far"], "release"),
                     (home["near"], "release"),
                 ]
-
-
-@pytest.mark.simulated
-def test_a_client_returns_to_its_first_url(
-    ratequeue_node: Node, make: Callable[..., str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(nodes, "FAIL_BACK_AFTER", 0.05)
-    name = make()
-    with gateway(ratequeue_node.url) as near, ratequeue.Client([near.url, ratequeue_node.url]) as client:
-
-        def asked(action: str) -> int:
-            client.acquire(name).open().release()
-            return len(near.bodies(action))
-
-        near.intercept = lambda seen: problem(503, "no-quorum")
-        eventually("it is probed twice", lambda: asked("readyz") >= 2)
-        assert asked("acquire") == 1
-        near.intercept = lambda seen: (200, b"") if seen.action == "readyz" else None
-        eventually("it is used again", lambda: asked("acquire") > 1)

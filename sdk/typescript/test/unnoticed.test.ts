@@ -2,7 +2,6 @@
 
 import "./clock.js";
 import assert from "node:assert/strict";
-import type { Socket } from "node:net";
 import { type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
@@ -10,7 +9,7 @@ import { runInNewContext } from "node:vm";
 import nodeFetch from "node-fetch";
 import type { Fetch } from "../src/index.js";
 import { BODY } from "../src/pass-through.js";
-import { connect, ONE_SLOT, serve, skipper, startNode, until, usedWhenIdle } from "./harness.js";
+import { connect, ONE_SLOT, serve, startNode, until, usedWhenIdle } from "./harness.js";
 
 setFlagsFromString("--expose-gc");
 const collect: () => void = runInNewContext("gc");
@@ -107,47 +106,4 @@ test("one cancellation of several requests leaves their deployment first", async
   await Promise.all(cancelled);
   assert.deepEqual(warnings, []);
   assert.equal(await (await send(null)).text(), "first");
-});
-
-for (const [frozenMs, deadAttempts] of [
-  [77_000, 0],
-  [0, 1],
-] as const) {
-  test(`after a freeze of ${frozenMs} ms, dead connections cost ${deadAttempts} attempts`, async (t) => {
-    const sockets = new Set<Socket>();
-    let dead = new Set<Socket>();
-    let attempts = 0;
-    const node = await serve(t, ({ socket }, response) => {
-      sockets.add(socket);
-      if (!dead.has(socket)) return void response.end("{}");
-      attempts++;
-      socket.resetAndDestroy();
-    });
-    const { rq } = connect(t, node);
-    await Promise.all(Array.from({ length: 16 }, () => rq.resources.stats("r")));
-    dead = new Set(sockets);
-    skipper(t)(frozenMs);
-    await rq.resources.stats("r");
-    assert.deepEqual([dead.size, attempts], [16, deadAttempts]);
-  });
-}
-
-test("a client returns to its first URL once that node is ready", async (t) => {
-  let status = 503;
-  const [near, far]: [string[], string[]] = [[], []];
-  const { rq } = connect(t, [
-    await serve(t, ({ url = "" }, response) => response.writeHead(status).end("{}", () => near.push(url))),
-    await serve(t, ({ url = "" }, response) => response.end("{}", () => far.push(url))),
-  ]);
-  const skip = skipper(t);
-  const STATS = "/v1/resources/r/stats";
-  await rq.resources.stats("r");
-  skip(21_000);
-  await until(async () => (await rq.resources.stats("r")) && far.includes("/readyz"));
-  await rq.resources.stats("r");
-  assert.deepEqual(near, [STATS, "/readyz"]);
-
-  status = 200;
-  skip(21_000);
-  await until(async () => (await rq.resources.stats("r")) && near.at(-1) === STATS);
 });

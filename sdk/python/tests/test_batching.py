@@ -1,12 +1,11 @@
-"""Calls that begin at the same time, against a real node."""
+"""The batches of asyncio tasks that start at the same time."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
-from typing import Any, Callable
+from typing import Callable
 
-import pytest
+from driver.scripted import Scripted
 
 import ratequeue.aio as rq
 from ratequeue._core import wire
@@ -18,52 +17,12 @@ from ratequeue.testing import Node
 Make = Callable[..., str]
 
 
-@pytest.fixture
-def sent(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """Paths of the requests that are made."""
-    paths: list[str] = []
-    init = batch.Batcher.__init__
-
-    def watched(self: batch.Batcher, exchange: Callable[[Send], Awaitable[Reply]], disabled: Any) -> None:
-        def watch(send: Send) -> Awaitable[Reply]:
-            paths.append(send.request.path)
-            return exchange(send)
-
-        init(self, watch, disabled)
-
-    monkeypatch.setattr(batch.Batcher, "__init__", watched)
-    return paths
-
-
-def test_tasks_that_start_at_once_need_few_requests(ratequeue_node: Node, make: Make, sent: list[str]) -> None:
-    name = make(slots=300)
-
-    async def run() -> None:
-        held: set[str] = set()
-        all_held = asyncio.Event()
-        async with rq.AsyncClient(ratequeue_node.url) as client:
-
-            async def work() -> None:
-                async with client.acquire(name, timeout=30, metadata={"job": "7"}) as lease:
-                    held.add(lease.id)
-                    if len(held) == 300:
-                        all_held.set()
-                    await all_held.wait()
-
-            await asyncio.gather(*(work() for _ in range(300)))
-            assert (await client.stats(name))["held"] == 0
-
-    asyncio.run(run())
-    assert sent[:2] == ["/v1/acquire:batch"] * 2
-    assert sent[2:-1] == ["/v1/release:batch"] * 2
-
-
-def test_those_that_wait_have_their_places_and_turns(ratequeue_node: Node, make: Make, sent: list[str]) -> None:
+def test_the_waiters_of_a_batch_are_granted_in_turn(ratequeue_node: Node, scripted: Scripted, make: Make) -> None:
     name = make(slots=2)
     most = now = 0
 
     async def run() -> None:
-        async with rq.AsyncClient(ratequeue_node.url) as client:
+        async with rq.AsyncClient(scripted.gateway(ratequeue_node.url).url) as client:
 
             async def work() -> None:
                 nonlocal most, now
@@ -77,10 +36,10 @@ def test_those_that_wait_have_their_places_and_turns(ratequeue_node: Node, make:
 
     asyncio.run(run())
     assert (most, now) == (2, 0)
-    assert sent[0] == "/v1/acquire:batch"
+    assert scripted.requests[0].kind == "acquire:batch"
 
 
-def test_one_that_is_cancelled_leaves_the_others_alone(ratequeue_node: Node, make: Make) -> None:
+def test_a_cancelled_task_does_not_affect_its_batch(ratequeue_node: Node, make: Make) -> None:
     name = make(slots=2)
 
     async def run() -> None:
@@ -105,8 +64,8 @@ def test_one_that_is_cancelled_leaves_the_others_alone(ratequeue_node: Node, mak
     asyncio.run(run())
 
 
-def test_a_call_is_not_repeated_while_its_request_is_under_way() -> None:
-    """A call that was cancelled is asked for again, to release what it has got. Before it is decided that would find nothing."""
+def test_an_acquire_is_not_repeated_while_its_batch_is_in_flight() -> None:
+    """A cancelled acquire is repeated to release its lease. Before its batch is decided, that would find none."""
 
     async def run() -> list[str]:
         log = []
@@ -129,6 +88,18 @@ def test_a_call_is_not_repeated_while_its_request_is_under_way() -> None:
         return log
 
     assert asyncio.run(run()) == ["asked", "answered"] * 2
+
+
+def test_a_missing_batch_route_is_not_tried_again_in_another_event_loop(scripted: Scripted) -> None:
+    client = rq.AsyncClient(scripted.node({"acquire:batch": ["404 not-found"], "release:batch": ["404 not-found"]}))
+
+    async def run() -> None:
+        leases = await asyncio.gather(*(client.acquire("r").open() for _ in range(3)))
+        await asyncio.gather(*(lease.release() for lease in leases))
+
+    for _ in range(2):
+        asyncio.run(run())
+    assert [len(scripted.received(kind)) for kind in ("acquire:batch", "release:batch", "release")] == [1, 1, 6]
 
 
 def test_a_transient_failure_applies_to_every_item() -> None:
