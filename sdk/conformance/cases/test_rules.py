@@ -79,7 +79,7 @@ def replies_to(scripted, kind):
 
 def check_random_acquire(worker, scripted, seed):
     dice = random.Random(seed)
-    choices = [["200 held"], ["202 waiting"], ["hang"], None]
+    choices = [["200 held"], ["202 waiting", "after 200: 202 waiting"], ["hang"], None]
     scripts = [dice.choices(choices, [3, 1, 1, 5])[0] or random_failures(dice) for _ in "abc"]
     row = {"wait_ms": 100, **{name: {"acquire": script} for name, script in zip("abc", scripts, strict=True)}}
     client = Client(worker, start_nodes(scripted, row), retry_timeout_ms=4000)
@@ -98,7 +98,6 @@ def check_random_acquire(worker, scripted, seed):
     return outcome
 
 
-@pytest.mark.clients("rust")
 def test_an_acquire_reports_its_true_outcome_for_random_replies(worker, new_scripted):
     outcomes = {check_random_acquire(worker, new_scripted(), seed) for seed in SEEDS}
     assert outcomes == {"held", "unavailable", "wait-over", "refused"}
