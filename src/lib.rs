@@ -22,8 +22,6 @@ mod verify_log;
 
 use std::process::ExitCode;
 
-pub use server::run;
-
 /// Runs the command line.
 #[must_use]
 pub fn main() -> ExitCode {

@@ -1,4 +1,4 @@
-//! The `ratequeue` binary. Its code is in the library, so that tests can call it.
+//! The `ratequeue` binary. Its code is in the library, so that the fuzzers can call it.
 
 use mimalloc::MiMalloc;
 

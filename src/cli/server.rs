@@ -11,6 +11,7 @@ use futures::future::OptionFuture;
 use ipnet::IpNet;
 use ratequeue_limiter::{LEVEL_MAX, LEVEL_SERVED_MIN, ResourceName};
 use ratequeue_link::{HostPort, ListenAddress};
+use ratequeue_raft::CheckpointPolicy;
 use ratequeue_tls::Subject;
 use tokio::runtime::Handle;
 
@@ -22,15 +23,16 @@ use super::settings::trimmed;
 use super::this_node::{Described, ThisNode};
 use crate::exit::{Exit, Failed};
 use crate::http::conn::accept;
+use crate::http::conn::base_path::BasePath;
+use crate::node::descriptors::Descriptors;
+use crate::node::{NodeOptions, Origin, WebOptions};
 use crate::server::addresses::{Addresses, Advertised, local_address};
 use crate::server::auth::{AuthArgs, Bootstrapper};
-use crate::server::run::{
-    BasePath, CheckpointPolicy, Descriptors, Listening, NodeOptions, OpenError, Origin, Pinned,
-    Running, WebOptions, consensus_runtime,
-};
+use crate::server::run::{Listening, OpenError, Running, consensus_runtime};
 use crate::server::signals::ServerSignals;
 use crate::server::tls::{PeerTlsArgs, Security, TlsArgs};
 use crate::server::{logging, process};
+use crate::telemetry::stats::Pinned;
 use crate::telemetry::stderr;
 
 /// Run a single node for development, without a cluster file

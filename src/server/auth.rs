@@ -9,9 +9,10 @@ use ratequeue_api::Secret;
 use ratequeue_link::ListenAddress;
 
 use super::key_file::KeyFile;
-use super::run::{Auth, Founder, Running, WebOptions};
+use super::run::{Founder, Running};
 use crate::auth::secret;
 use crate::exit::{Exit, Failed};
+use crate::node::{Auth, WebOptions};
 use crate::telemetry::stderr;
 
 /// Authentication flags.

@@ -5,6 +5,6 @@ pub(crate) mod auth;
 mod key_file;
 pub(crate) mod logging;
 pub(crate) mod process;
-pub mod run;
+pub(crate) mod run;
 pub(crate) mod signals;
 pub(crate) mod tls;

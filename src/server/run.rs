@@ -1,5 +1,5 @@
 //! The life cycle of a server, from the first connection to a clean shutdown. It involves no
-//! command line and no signals, so tests can run a node in-process.
+//! command line and no signals.
 //!
 //! [`Listening`] serves health checks while the data directory is opened, and becomes [`Running`].
 
@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use ratequeue_api::Secret;
 use ratequeue_link::Listeners;
-pub use ratequeue_raft::CheckpointPolicy;
 use ratequeue_raft::{Calls, NodeId};
 use ratequeue_tls::PortTls;
 use tokio::runtime::{Handle, Runtime};
@@ -18,17 +17,13 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::cluster;
+use crate::http::conn::base_path::BasePath;
 use crate::http::conn::server::Server;
 use crate::http::{self, Routes};
-use crate::node::{Node, checkup};
+use crate::node::descriptors::Descriptors;
+use crate::node::{Auth, Ended, Node, NodeOptions, ShutdownError, StartError, checkup};
 use crate::service::relay::RelayService;
 use crate::service::{Service, ServiceError, peer_handler};
-
-pub use crate::config::Scheme;
-pub use crate::http::conn::base_path::BasePath;
-pub use crate::node::descriptors::{Descriptors, TooFewFiles};
-pub use crate::node::{Auth, Ended, NodeOptions, Origin, ShutdownError, StartError, WebOptions};
-pub use crate::telemetry::stats::{Pinned, TooManyPinned};
 
 /// Two groups and their links cannot use more threads than this.
 const CONSENSUS_THREADS_MAX: usize = 8;

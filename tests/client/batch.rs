@@ -6,12 +6,12 @@ use futures::future::{join, join_all};
 use futures::{FutureExt, poll};
 use ratequeue_api::client::Client;
 
-use crate::harness::{InProcessNode, Proxy, concurrency};
+use crate::harness::{Node, Proxy, concurrency};
 
 /// Starts a node whose resource `r` has `slots` slots, and a client that reaches it through a
 /// proxy.
-async fn start_client(slots: u64) -> (Client, Proxy, InProcessNode) {
-    let node = InProcessNode::start().await;
+async fn start_client(slots: u64) -> (Client, Proxy, Node) {
+    let node = Node::start().await;
     node.client.create("r", concurrency(slots)).await;
     let proxy = Proxy::start(&node.client.url()).await;
     (Client::new(&proxy.url(), None, Duration::from_secs(30)).unwrap(), proxy, node)

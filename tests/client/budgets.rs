@@ -10,15 +10,15 @@ use ratequeue_api::{ErrorCode, Load, ResourcePatch};
 use ratequeue_test_clock::{bound, simulate};
 use serde_json::json;
 
-use crate::harness::{InProcessNode, concurrency, rate};
+use crate::harness::{Node, concurrency, rate};
 
 const HOUR_MS: u64 = 3_600_000;
 const WAIT: Duration = Duration::from_secs(60);
 
 /// Starts a node with a resource `llm` that has `slots` slots. Each tenant can afford two requests
 /// from [`request`], and each user has a shadow budget of one request.
-async fn start(slots: u64) -> (InProcessNode, Client) {
-    let node = InProcessNode::start().await;
+async fn start(slots: u64) -> (Node, Client) {
+    let node = Node::start().await;
     let client = Client::new(&node.url(), None, Duration::from_secs(30)).unwrap();
     for (name, quota, cost) in [("tenant", 15_000, "spend"), ("user", 1, "one")] {
         let cap = json!({"kind": "rate", "quota": quota, "window_ms": HOUR_MS, "cost": cost});

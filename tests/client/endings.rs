@@ -6,11 +6,11 @@ use futures::FutureExt;
 use ratequeue_api::client::{Client, Report};
 use serde_json::json;
 
-use crate::harness::{InProcessNode, Proxy, concurrency};
+use crate::harness::{Node, Proxy, concurrency};
 
 #[tokio::test]
 async fn a_failed_acquire_has_ended_its_lease_when_it_returns() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;
     let proxy = Proxy::start(&node.client.url()).await;
     // This is too slow for the acquire, but not for its cleanup.
@@ -22,7 +22,7 @@ async fn a_failed_acquire_has_ended_its_lease_when_it_returns() {
 
 #[tokio::test]
 async fn a_cancelled_release_keeps_its_report() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let limits = json!({"tokens": {"kind": "rate", "quota": 100, "window_ms": 3_600_000}});
     node.client.create("r", limits).await;
     let client = Client::new(&node.client.url(), None, Duration::from_secs(30)).unwrap();

@@ -8,7 +8,7 @@ use ratequeue_api::client::{Client, Held, Report};
 use ratequeue_api::{AcquireRequest, Load};
 use serde_json::json;
 
-use crate::harness::{InProcessNode, eventually, large_limits};
+use crate::harness::{Node, eventually, large_limits};
 
 /// Holds a lease of `r` with a load of 10.
 async fn hold(client: &Client) -> Held {
@@ -19,7 +19,7 @@ async fn hold(client: &Client) -> Held {
 
 #[tokio::test]
 async fn flush_waits_for_background_releases() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     node.client.create_fast("r", large_limits()).await;
     let warnings = Arc::new(Mutex::new(Vec::new()));
     let handler_warnings = Arc::clone(&warnings);

@@ -8,11 +8,11 @@ use ratequeue_api::resource::Kind;
 use ratequeue_api::{ErrorCode, TemplateConfig};
 use serde_json::json;
 
-use crate::harness::InProcessNode;
+use crate::harness::Node;
 
 #[tokio::test]
 async fn a_template_is_created_used_and_deleted() {
-    let node = InProcessNode::start().await;
+    let node = Node::start().await;
     let client = Client::new(&node.url(), None, Duration::from_secs(30)).unwrap();
     let mut resource = Resource::default();
     resource.limits.insert("slots".to_owned(), Limit::new(Kind::Concurrency, 1));

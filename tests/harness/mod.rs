@@ -27,7 +27,7 @@ pub use command::{
 pub use directory::TestDir;
 pub use fast::large_limits;
 pub use http::{ApiResponse, Client, LEVEL, bare_client, concurrency, rate};
-pub use node::{Node, Node as InProcessNode, Start, url_in};
+pub use node::{Node, Start, url_in};
 pub use process::NodeProcess;
 pub use proxy::Proxy;
 pub use secrets::{assert_no_api_key, key_in};

@@ -7,7 +7,7 @@ use super::budgets::{spent, start_with_budget};
 use super::setup::{
     DEAD_URL, ProxyProcess, RESOURCE, Setup, USAGE, Upstream, assert_rejected, send,
 };
-use crate::harness::{InProcessNode, concurrency};
+use crate::harness::{Node, concurrency};
 
 #[tokio::test]
 async fn a_withheld_tenant_is_asked_for_unless_headers_are_ignored() {
@@ -115,7 +115,7 @@ async fn only_a_held_lease_of_the_same_resource_and_lane_replaces_that_of_the_pr
 
 #[tokio::test]
 async fn the_lease_may_be_of_another_key_which_reveals_only_its_state() {
-    let (node, upstream) = (InProcessNode::with_keys().await, Upstream::start().await);
+    let (node, upstream) = (Node::with_keys().await, Upstream::start().await);
     node.client.create("r", concurrency(1)).await;
     let key = json!({"name": "proxy", "scopes": [{"action": "acquire"}]});
     let key = node.client.post("/v1/keys", key).await;

@@ -35,7 +35,7 @@ use gaps::Times;
 pub use history::{HistorySaver, RangeQuery, SortBy, Tier};
 pub use lanes::Grants;
 pub use minute::Minute;
-pub use pinned::{Pinned, TooManyPinned};
+pub use pinned::Pinned;
 
 /// Number of resources that are read under one lock of the state.
 pub const CHUNK: usize = 64;
