@@ -9,6 +9,7 @@ on:
       - scripts/dist/**
       - sdk/python/pyproject.toml
       - sdk/typescript/build.mjs
+      - sdk/typescript/generate-types.mjs
       - sdk/typescript/package.json
       - sdk/typescript/test/package/**
       - sdk/typescript/test/runtimes/**

@@ -1,6 +1,12 @@
 //! The worker of the Rust client. `driver/worker.py` describes its protocol.
 
-#![expect(clippy::unwrap_used, reason = "a malformed command is a bug of the driver")]
+#![expect(
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::unwrap_used,
+    clippy::wildcard_enum_match_arm,
+    reason = "this is test code, and a malformed command is a bug of the driver"
+)]
 
 mod commands;
 mod messages;
