@@ -102,6 +102,22 @@ def test_a_request_is_marked_and_resent_to_a_new_proxy_with_its_tenant(post, lay
     assert (spent(outer, "acme"), spent(inner, "acme"), own_headers(outer)) == (2 * ONE_CALL, 2 * ONE_CALL, [])
 
 
+@each_post
+@pytest.mark.parametrize("lane", [None, "acme"])
+def test_a_proxy_in_a_variable_takes_no_second_lease_of_the_same_resource(
+    post, lane, setup, client, ratequeue_node, monkeypatch
+):
+    s = setup()
+    client.resources.patch(s.name, {"usage_days": 2, "limits": {"single": {"kind": "concurrency", "quota": 1}}})
+    with (
+        proxy(url=ratequeue_node.url, upstream=s.url, resource=s.name, wait="2s") as (url, _),
+        ratequeue.install({"https://api.openai.com": s.name}, client=client, lane=lane),
+    ):
+        monkeypatch.setenv("OPENAI_BASE_URL", url + "/v1")
+        assert [post(url + PATH, CHAT)[0] for _ in range(2)] == [200, 200]
+        assert bills(s) == {lane or "default": (2, 0)}
+
+
 def test_aiohttp_keeps_the_headers_for_the_proxy_out_of_a_redirect(layers, setup, client, ratequeue_node):
     (outer, inner), elsewhere = layers, setup()
     outer.account.reset(

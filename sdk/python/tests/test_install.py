@@ -158,6 +158,20 @@ def test_an_sdk_does_not_retry_a_queue_timeout(setup):
     assert (isinstance(raised.value, ratequeue.WaitTimeout), len(seen)) == (True, 1)
 
 
+@pytest.mark.parametrize("name", ["aiohttp", "urllib3"])
+def test_a_hook_finds_the_entry_of_its_url(name, mock, setup, monkeypatch):
+    short, long, in_variable, exempt = (setup() for _ in range(4))
+    base = short.url
+    table = {base + "/": short.name, base + "/v%31/chat": long.name, "https://api.openai.com": in_variable.name}
+    with ratequeue.install({**table, exempt.url: None}, client=short.client, provider="openai"):
+        for url in (base + PATH, base + "/v1/chatter", base, base + "x" + PATH, mock + "/other"):
+            assert POSTS[name](url, CHAT)[0] == 200
+        for s in (in_variable, exempt):
+            monkeypatch.setenv("OPENAI_BASE_URL", f"{s.url}/v1")
+            assert POSTS[name](s.url + PATH, CHAT)[0] == 200
+    assert [settled(s)["requests"] for s in (short, long, in_variable)] == [2, 1, 1]
+
+
 def test_the_last_uninstall_removes_the_hooks(client):
     def hooks():
         return httpx.Client._transport_for_url, aiohttp.ClientSession._request, urllib3.HTTPConnectionPool.urlopen
