@@ -23,7 +23,7 @@ from driver.chats import (
 )
 from driver.client import Client
 from driver.limited import LIBRARIES
-from driver.meters import ONE_CHAT, PRICES, Bill, bill_of, by_model, create_priced, per_day, usage_rows
+from driver.meters import ESTIMATE, ONE_CHAT, PRICES, Bill, bill_of, by_model, create_priced, per_day, usage_rows
 from driver.worker import Failure
 from waiting import DEADLINE, eventually
 
@@ -31,8 +31,6 @@ pytestmark = pytest.mark.simulated
 
 FEE = 1000
 WITH_FEE = {**PRICES, "one": FEE * 10**6}
-ESTIMATE = 2010
-"""The price of a first estimate: 10 tokens of input, and 200 of output."""
 
 
 @pytest.mark.parametrize(
@@ -41,6 +39,7 @@ ESTIMATE = 2010
         *((name, "close") for name in (*LIBRARIES, "proxy")),
         # Only an aborted `fetch` and a cancelled task end a response that the program does not close.
         *((name, "cancel") for name in ("async-httpx", "fetch")),
+        ("fetch", "abort between reads"),
         # In Python, a closed client leaves its held leases to their owners.
         ("fetch", "close the client"),
     ],
@@ -59,7 +58,8 @@ def test_a_stopped_stream_is_billed_from_what_was_read(via, node, account, endin
     name = create_priced(node, prices=WITH_FEE)
     client = node.url if via.name == "proxy" else Client(via.worker, node.url)
     http = via.limit(client, name, account(script=[open_stream(*events)]).url)
-    response = http.send(AZURE, chat(max_tokens=5000))
+    request = http.start_send(AZURE, chat(max_tokens=5000))
+    response = request.result()
     response.read(until=encoded(events[-1]))
     assert node.stats(name)["held"] == 1
     if ending == "cancel":
@@ -68,6 +68,8 @@ def test_a_stopped_stream_is_billed_from_what_was_read(via, node, account, endin
         read.cancel()
         with pytest.raises(Failure, match="Cancelled"):
             read.result()
+    elif ending == "abort between reads":
+        request.cancel()
     else:
         (response if ending == "close" else client).close()
     assert bill_of(node, name) == bill

@@ -26,6 +26,8 @@ pytestmark = pytest.mark.simulated
 
 TOKENS = reply({"usage": {"input_tokens": 30, "output_tokens": 70}})
 TRANSCRIPTIONS = "/v1/audio/transcriptions"
+FROM_SDK = {"user-agent": "OpenAI/Python 2"}
+"""The header that selects OpenAI's profile for any route."""
 
 
 @pytest.mark.integrations(*LIBRARIES, "requests")
@@ -48,6 +50,16 @@ def test_a_stopped_stream_is_charged_its_text_or_at_least_its_estimate(via, node
     assert node.stats(name)["held"] == 1
     response.close()
     assert node.charged(name) == {"leases": 1, "input": 10, "output": charged}
+
+
+@pytest.mark.integrations("httpx", "async-httpx", "requests")
+@pytest.mark.parametrize(
+    "provided", [reply({}, 400), reply({}, 429), reply({}, 500), open_stream(text(1))], ids=lambda it: str(it["status"])
+)
+def test_python_has_released_the_lease_when_close_returns(via, node, account, provided):
+    name = node.create(limits=COUNTERS)
+    via.limit(node.url, name, account(script=[provided]).url).send(OPENAI, CHAT).close()
+    assert node.stats(name)["held"] == 0
 
 
 @pytest.mark.parametrize("ending", ["close", "cut"])
@@ -87,7 +99,9 @@ def test_a_stream_that_is_stopped_after_its_input_keeps_the_estimated_output(via
     name = node.create(limits=COUNTERS)
     http = via.limit(node.url, name, account(script=[open_stream(message_start(9000, output_tokens=1))]).url)
     response = http.send(ANTHROPIC, CHAT)
-    response.read(until="\n\n")
+    # The other integrations read ahead of the program.
+    if via.name == "httpx":
+        response.read(until="\n\n")
     eventually("the input is charged", lambda: node.stats(name)["limits"]["input"]["used"] == 9000)
     response.close()
     assert node.charged(name) == {"leases": 1, "input": 9000, "output": 200}
@@ -105,11 +119,12 @@ def test_a_malformed_response_keeps_the_estimate_and_warns_once(via, node, accou
 
 def test_the_usage_of_endpoints_without_an_estimate_is_charged(via, node, account, gateway, scripted):
     name = node.create(limits=COUNTERS)
-    http = via.limit(gateway.url, name, account(script=[TOKENS] * 4).url, provider="openai")
-    assert http.status(TRANSCRIPTIONS, form(), headers=FORM_TYPE) == 200
-    assert http.status("/v1/images/generations", {"model": "m", "prompt": "A cat"}) == 200
+    http = via.limit(gateway.url, name, account(script=[TOKENS] * 4).url)
+    assert http.status(TRANSCRIPTIONS, form(), headers=FORM_TYPE | FROM_SDK) == 200
+    assert http.status("/v1/images/generations", {"model": "m", "prompt": "A cat"}, headers=FROM_SDK) == 200
     # These responses repeat the usage of an earlier request.
-    assert [http.status("/v1/responses/r/cancel", CHAT), http.status("/v1/responses/r")] == [200, 200]
+    assert http.status("/v1/responses/r/cancel", CHAT, headers=FROM_SDK) == 200
+    assert http.status("/v1/responses/r", headers=FROM_SDK) == 200
     assert node.charged(name) == {"leases": 4, "input": 60, "output": 140}
     assert [request.body["load"] for request in scripted.received("acquire")] == [{}] * 4
 
@@ -124,8 +139,9 @@ def test_a_given_load_outside_generation_is_not_replaced_by_tokens(via, node, ac
 
 def test_requests_that_generate_nothing_use_no_tokens(via, node, account):
     name = node.create(limits=COUNTERS)
-    http = via.limit(node.url, name, account().url, provider="openai")
-    assert [http.status("/v1/models"), http.status("/v1/files", form(), headers=FORM_TYPE)] == [200, 200]
+    http = via.limit(node.url, name, account().url)
+    assert http.status("/v1/models", headers=FROM_SDK) == 200
+    assert http.status("/v1/files", form(), headers=FORM_TYPE | FROM_SDK) == 200
     assert node.charged(name) == {"leases": 2, "input": 0, "output": 0}
 
 

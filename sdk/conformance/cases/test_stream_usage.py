@@ -36,10 +36,13 @@ def test_a_stream_asks_for_its_usage_unless_the_program_has_decided(via, node, a
     assert ["has no usage" in warning for warning in http.settled_warnings()] == [True] * (body is DECLINING)
 
 
-def test_a_signed_request_is_not_changed(via, node, account):
+@pytest.mark.parametrize(
+    ("body", "headers"), [(PLAIN, {"content-digest": "sha-256=:AA==:"}), (DECLINING, {})], ids=["signed", "declining"]
+)
+def test_a_signed_or_declining_request_is_unchanged_and_billed_any_usage(via, node, account, body, headers):
     name, provider = create_priced(node), account(script=[stream(text(1), USAGE)])
-    response = via.limit(node.url, name, provider.url).send(OPENAI, PLAIN, headers={"content-digest": "sha-256=:AA==:"})
-    assert (response.read().decode(), received(provider)) == (encoded(text(1), USAGE), PLAIN)
+    response = via.limit(node.url, name, provider.url).send(OPENAI, body, headers=headers)
+    assert (response.read().decode(), received(provider)) == (encoded(text(1), USAGE), body)
     assert bill_of(node, name) == Bill(ONE_CHAT)
 
 

@@ -14,6 +14,8 @@ PRICES = {"input": 1_000_000, "cache_read": 1_000_000, "output": 10_000_000}
 """A token costs one millionth as input, and ten as output."""
 ONE_CHAT = 210
 """The price of 10 input and 20 output tokens, in millionths."""
+ESTIMATE = 2010
+"""The price of a first estimate: 10 tokens of input, and 200 of output."""
 
 
 def per_minute(quota: int, cost: str = "load") -> Json:
