@@ -7,7 +7,7 @@ from driver import table
 from driver.chats import CHAT, FORM_TYPE, OPENAI, form, open_stream, reply, text
 from driver.client import Client
 from driver.limited import LIBRARIES, kind_of
-from driver.meters import COUNTERS, ONE_CHAT, create_template
+from driver.meters import COUNTERS, ESTIMATE, ONE_CHAT, create_template
 from driver.tenants import Tenants, own_headers
 from driver.worker import Failure
 
@@ -36,8 +36,6 @@ def terms(node, name):
 def failure_of(limited, path=OPENAI, body=CHAT, **request):
     with pytest.raises(Failure) as raised:
         limited.send(path, body, **request)
-    if "headers" in raised.value.fields:
-        assert raised.value["headers"]["x-should-retry"] == "false"
     return raised.value
 
 
@@ -96,6 +94,9 @@ def test_a_request_needs_the_lane_and_the_metadata_of_its_budget(via, node, acco
 
     assert limited.status(OPENAI, CHAT, headers={**in_lane("default"), "RateQueue-Metadata": "user=ann"}) == 200
     assert tenants.spent("default:ann") == ONE_CHAT
+    if via.name != "proxy":
+        assert limited.status(OPENAI, CHAT, enclosing={"lane": "default", "metadata": {"user": "bob"}}) == 200
+        assert tenants.spent("default:bob") == ONE_CHAT
 
 
 @pytest.mark.integrations(*LIBRARIES)
@@ -109,7 +110,7 @@ def test_nested_options_merge_their_metadata(via, node, account, tenants):
     merged = {"app": "chat", "user": "ann", "job": "2"}
     assert terms(node, name) == {"lane": "acme", "priority": 5, "metadata": merged}
     response.close()
-    assert tenants.spent("acme:ann") > 0
+    assert tenants.spent("acme:ann") == ESTIMATE
 
 
 def test_headers_name_the_tenant_and_do_not_reach_the_provider(via, node, account, tenants):
@@ -119,7 +120,7 @@ def test_headers_name_the_tenant_and_do_not_reach_the_provider(via, node, accoun
     assert terms(node, name) == {"lane": "a%20b", "priority": 2, "metadata": {"user": "ann"}}
     assert own_headers(provider.counts()["last"]) == []
     response.close()
-    assert tenants.spent("a%20b:ann") > 0
+    assert tenants.spent("a%20b:ann") == ESTIMATE
 
 
 def test_the_header_names_the_same_lane_in_any_percent_encoding(via, node, account):

@@ -16,6 +16,7 @@ from virtual_clock import bound
 pytestmark = pytest.mark.simulated
 
 RETRY_LATER = {"retry-after": "50"}
+FROM_A_PROXY = {"ratequeue-error": "unavailable", "x-should-retry": "false"}
 FAILED_RESPONSE = {"type": "response.failed", "response": {"error": {"code": "rate_limit_exceeded", "message": ""}}}
 
 
@@ -101,7 +102,7 @@ def test_geminis_daily_rejection_empties_the_daily_limit_without_a_pause(via, no
     preset["limits"]["rpd"] = {"kind": "rate", "quota": 100, "cost": "one", **window}
     details = [{"violations": [{"quotaId": "GenerateRequestsPerDayPerProjectPerModel"}]}, {"retryDelay": "51s"}]
     name, provider = node.create(**preset), account(script=[reply({"error": {"code": 429, "details": details}}, 429)])
-    http = via.limit(node.url, name, provider.url, provider="gemini", timeout_ms=0)
+    http = via.limit(node.url, name, provider.url, timeout_ms=0)
     assert http.status("/v1beta/models/m:generateContent", {"contents": "Hi"}) == 429
 
     stats = idle_stats(node, name)
@@ -144,7 +145,7 @@ def test_only_a_pools_request_without_a_timeout_tries_in_an_outage(worker, node,
         pytest.param(reply({}, 500), "failed", None, id="500"),
         pytest.param(reply({}, 503), "failed", True, id="503"),
         pytest.param(reply({}, 529), "failed", True, id="529"),
-        pytest.param(reply({}, 503, {"ratequeue-error": "unavailable"}), "failed", None, id="503 of a proxy"),
+        pytest.param(reply({}, 503, FROM_A_PROXY), "failed", None, id="503 of a proxy"),
     ],
 )
 def test_a_release_states_its_outcome_and_the_providers_overload(

@@ -119,5 +119,8 @@ def test_a_model_that_the_key_may_not_acquire_fails_too(via, case, is_valid, acc
     with pytest.raises(Failure) as raised:
         limited.send(case["path"], body_of(case), method=case["method"], headers=case["headers"]).read()
     assert provider.counts()["requests"] == 0
-    # As a response, the error must not look like the provider's rejection of its own key.
-    assert "httpx" in via.name or raised.value["status"] == 500
+    if "httpx" in via.name:
+        assert raised.value.kind == "AuthError"
+    else:
+        # As a response, the error must not look like the provider's rejection of its own key.
+        assert raised.value["status"] == 500

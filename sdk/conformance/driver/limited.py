@@ -106,7 +106,10 @@ class Limited:
     def _response(self, handle: int, head: Json) -> Response:
         response = Response(self._worker, handle, head)
         if code := response.headers.get("ratequeue-error"):
-            kind = "NotFound" if code == "resource-not-found" else _KINDS.get(response.status, code)
+            # An SDK may retry only a failure of the connection to the provider.
+            assert response.headers["x-should-retry"] == ("true" if code.startswith("upstream-") else "false"), head
+            is_missing = (response.status, code) == (500, "resource-not-found")
+            kind = "NotFound" if is_missing else _KINDS.get(response.status, code)
             fields = {"kind": kind, "code": code, "budget": response.headers.get("ratequeue-budget")}
             raise Failure({**head, **fields, "message": response.read().decode()})
         return response
