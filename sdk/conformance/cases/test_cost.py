@@ -130,7 +130,8 @@ def test_on_release_gets_the_figures_of_each_request(via, node, account, backgro
 
     # TypeScript batches the acquires of so many concurrent requests.
     users = [f"user {number:02}" for number in range(40)]
-    requests = [http.start_send(OPENAI, CHAT, enclosing={"lane": user, "metadata": {"user": user}}) for user in users]
+    with via.worker.simultaneously():
+        requests = [http.start_send(OPENAI, CHAT, enclosing={"lane": it, "metadata": {"user": it}}) for it in users]
     for read in [request.result().start_read() for request in requests]:
         read.result()
     client.call("flush")

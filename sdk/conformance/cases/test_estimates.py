@@ -52,7 +52,8 @@ def test_the_maximum_is_reserved_once_the_headers_show_that_it_counts(via, node,
 def test_requests_with_a_huge_maximum_run_at_once(via, node, account):
     name = node.create(**presets.anthropic(rpm=1000, itpm=60_000, otpm=30_000))
     http = via.limit(node.url, name, account(script=[open_stream(text(1))] * 20).url, timeout_ms=0)
-    requests = [http.start_send(ANTHROPIC, chat(max_tokens=128_000, stream=True)) for _ in range(20)]
+    with via.worker.simultaneously():
+        requests = [http.start_send(ANTHROPIC, chat(max_tokens=128_000, stream=True)) for _ in range(20)]
     assert [request.result().status for request in requests] == [200] * 20
     assert node.stats(name)["held"] == 20
 
@@ -169,7 +170,9 @@ def test_first_token_counts_take_leases_only_if_a_preset_has_an_addition(via, no
     name = create_template(node, **template)
     http = via.limit(node.url, by_model(name), account(script=[reply({"input_tokens": 10})] * 4).url)
 
-    for request in [http.start_send(f"{ANTHROPIC}/count_tokens", chat()) for _ in range(4)]:
+    with via.worker.simultaneously():
+        requests = [http.start_send(f"{ANTHROPIC}/count_tokens", chat()) for _ in range(4)]
+    for request in requests:
         request.result().skip()
     eventually("the leases end", lambda: [row["leases"] for row in usage_rows(node, name)] == leases)
     assert node.charged(budget)["leases"] == (4 if addition == "a budget" else 0)

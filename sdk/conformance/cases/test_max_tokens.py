@@ -23,7 +23,8 @@ FROM_OPENAI = {"openai-processing-ms": "5"}
 def test_concurrent_first_requests_reserve_their_maximum(via, node, account, is_instance):
     name = create_template(node, limits=DAY) if is_instance else node.create(limits=DAY)
     http = via.limit(node.url, by_model(name), account(script=[open_stream(usage(10, 40))] * 15).url)
-    requests = [http.start_send(OPENAI, CHAT) for _ in range(15)]
+    with via.worker.simultaneously():
+        requests = [http.start_send(OPENAI, CHAT) for _ in range(15)]
 
     # Each request reserves 2,010 tokens, so nine fit.
     eventually("nine streams are open", lambda: sum(request.is_done() for request in requests) >= 9)

@@ -146,7 +146,9 @@ def test_a_package_and_a_proxy_with_the_same_resource_take_one_lease(via, client
     limited = via.limit(client, name, "https://api.openai.com", install=True, lane=lane)
     via.worker.set_variables(OPENAI_BASE_URL=f"{url}/v1")
     limited.url = url
-    for request in as_done([limited.start_send(OPENAI, CHAT) for _ in range(3)]):
+    with via.worker.simultaneously():
+        requests = [limited.start_send(OPENAI, CHAT) for _ in range(3)]
+    for request in as_done(requests):
         assert request.result().status == 200
         request.result().skip()
     assert bills(node, name) == {lane or "default": (3, 0)}

@@ -153,7 +153,9 @@ def test_a_burst_against_a_quota_that_is_too_high_is_held_back_once_the_headers_
     stats_after_request(http, node, name)
 
     results = []
-    for request in [http.start_send(OPENAI, CHAT) for _ in range(40)]:
+    with via.worker.simultaneously():
+        requests = [http.start_send(OPENAI, CHAT) for _ in range(40)]
+    for request in requests:
         try:
             results.append(request.result().status)
         except Failure as failure:

@@ -65,7 +65,9 @@ class Pool:
         return self.start_chat(**request).result()
 
     def chat_concurrently(self, count: int, **request: Any) -> list[int]:
-        return [each.result() for each in [self.start_chat(**request) for _ in range(count)]]
+        with self._worker.simultaneously():
+            requests = [self.start_chat(**request) for _ in range(count)]
+        return [each.result() for each in requests]
 
     def list_models(self, **request: Any) -> int:
         return self.start_chat(None, **request).result()
