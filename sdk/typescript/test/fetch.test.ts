@@ -46,6 +46,19 @@ describe("fetch", { concurrency: 4 }, () => {
       assert.deepEqual([await invoice(), warnings], [{ measured: ONE_CALL, estimated: 0 }, []]);
     });
 
+    test(`${sdk}: a maximum above the daily quota reserves a tenth of it`, async (t) => {
+      const name = `${sdk}-daily`;
+      const output = { kind: "rate", quota: 30_000, window_ms: 86_400_000, cost: "output" };
+      const { rq, provider } = await setUp(t, name, { counts: "usage" }, { limits: { output } });
+      const reserved: unknown[] = [];
+      const fetch: Fetch = async (input, init) => {
+        for await (const lease of rq.resources.leases(name, "held")) reserved.push(lease.charged);
+        return globalThis.fetch(input, init);
+      };
+      assert.equal(await generate(rq.fetch(name, { fetch }), provider.url, true, 64_000), text);
+      assert.deepEqual([reserved, await usedWhenIdle(rq, name)], [[{ output: 3000 }], { output: 20 }]);
+    });
+
     test(`${sdk}: a queue timeout arrives once, with its cause`, async (t) => {
       const { rq, provider } = await setUp(t, `${sdk}-full`, {}, ONE_SLOT);
       await using _held = await rq.acquire(`${sdk}-full`);

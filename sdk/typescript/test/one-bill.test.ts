@@ -27,11 +27,14 @@ function startProxy(upstream: string, resource: string): Promise<string> {
   return until(() => urls()?.find((each) => ![upstream, node.url].includes(each)));
 }
 
-test("a request to an HTTPS origin is not marked", async (t) => {
+test("a request to an HTTPS origin or with a web stream is not marked", async (t) => {
   const { rq, name, url } = await openShop(t, node.url, { prices: {}, budgets: [] });
   const fetch: Fetch = async (_, init) => Response.json(new Headers(init?.headers).has("tenant-withheld"));
-  const isMarked = async (to: string) => (await rq.fetch(name, { lane, fetch })(to)).json();
-  assert.deepEqual([await isMarked(url), await isMarked(url.replace("http", "https"))], [true, false]);
+  const isMarked = async (to: string, body: BodyInit = "") =>
+    (await rq.fetch(name, { lane, fetch })(to, { method: "POST", body })).json();
+  assert.equal(await isMarked(url), true);
+  assert.equal(await isMarked(url.replace("http", "https")), false);
+  assert.equal(await isMarked(url, new Blob(["upload"]).stream()), false);
 });
 
 test("a redirect behind the proxy is followed as usual, but without the tenant's headers", async (t) => {
