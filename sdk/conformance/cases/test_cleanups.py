@@ -104,9 +104,10 @@ def test_acquires_that_are_cancelled_during_their_batch_leave_nothing_behind(wor
 
 def test_a_flush_waits_for_all_cleanups(worker, scripted):
     client = Client(worker, scripted.node({"acquire": ["hang"], "cleanup": ["after 200: 410 lease-ended"]}))
-    fail(client, ["r"] * (50 if worker.name == "blocking" else 600))
+    count = 50 if worker.name == "blocking" else 600
+    fail(client, ["r"] * count)
     client.call("flush")
-    assert cleaned(scripted) == sent(scripted)
+    assert (cleaned(scripted), len(sent(scripted))) == (sent(scripted), count)
 
 
 @pytest.mark.clients(*PACKAGES)

@@ -13,6 +13,7 @@ from waiting import eventually
 pytestmark = pytest.mark.simulated
 
 TPM = {"kind": "rate", "quota": 10_000, "window_ms": 3_600_000}
+PROXY_VARIABLES = dict.fromkeys(["HTTP_PROXY", "http_proxy", "ALL_PROXY"], "http://127.0.0.1:2")
 
 
 def assert_is_released(lease):
@@ -291,6 +292,7 @@ def test_a_holder_and_a_waiter_outlast_a_restart_of_their_node(worker, own_node,
         own_process.kill()
         own_process.start()
         first.call("check")
+    eventually("the release frees the slot, long before the TTL would", waiter.is_done, bound(10))
     with waiter.result() as second:
         assert second["fencing_token"] > first["fencing_token"]
 
@@ -305,6 +307,6 @@ def test_a_short_retry_timeout_also_bounds_the_wait_for_a_hung_node(worker, scri
 
 
 @pytest.mark.clients(*CLIENTS)
-@pytest.mark.fresh(**dict.fromkeys(["HTTP_PROXY", "http_proxy", "ALL_PROXY"], "http://127.0.0.1:2"), NO_PROXY="")
+@pytest.mark.fresh(**PROXY_VARIABLES, NO_PROXY="", no_proxy="")
 def test_the_proxy_variables_do_not_apply_to_nodes(worker, node):
     Client(worker, node.url, retry_timeout_ms=1000).acquire(node.create()).leave()

@@ -256,6 +256,7 @@ def test_a_waiter_keeps_its_position_when_the_leader_hangs(worker, tmp_path):
             # The server drops a silent waiter within 20 s.
             time.sleep(22)
             assert not waiter.is_done()
+        eventually("the release frees the slot, before the TTL would", waiter.is_done, bound(30))
         assert outcome_of(waiter) == "held"
 
 

@@ -169,6 +169,7 @@ class Scenario:
 
     def release(self, member):
         next(lease for lease in self.leases if lease["resource"] == self.prefix + member).leave()
+        eventually("a waiter is granted", lambda: any(waiter.is_done() for waiter in self.waiters), 30)
         granted = next(as_done(self.waiters))
         self.waiters.remove(granted)
         self.leases.append(granted.result())
