@@ -32,7 +32,8 @@ def count_cuts(scripted):
 @pytest.mark.parametrize("cut", CUTS)
 @pytest.mark.parametrize("settings", [{"retry_timeout_ms": 1000}, {"on_unavailable": "allow"}], ids=["deny", "allow"])
 def test_a_long_poll_that_is_cut_does_not_count_toward_an_outage(worker, client, node, scripted, cut, settings):
-    name, behind = node.create(), Client(worker, start_balancer(scripted, node, cut, after_s=1), **settings)
+    # With `allow`, a long poll lasts only one second.
+    name, behind = node.create(), Client(worker, start_balancer(scripted, node, cut, after_s=0.9), **settings)
     with client.acquire(name):
         began, waiter = time.monotonic(), behind.start_acquire(name, timeout_ms=6000)
         time.sleep(4)

@@ -76,6 +76,7 @@ def test_a_lease_does_not_wait_behind_the_acquires_of_its_client(worker, scripte
     client.call("resources.stats", "held")
     assert len(scripted.received("release")) == 1
     assert len(scripted.received("acquire")) <= 1 + IN_FLIGHT_MAX[worker.name]
+    scripted.ttl_ms = 60_000  # On the real clock, a busy machine cannot renew so many short leases.
     script.clear()
     assert surge.outcomes() == {"held"}
 
