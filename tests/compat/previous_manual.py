@@ -12,6 +12,7 @@ The server binary is RATEQUEUE_BIN, or target/debug/ratequeue. Run sdk/python/in
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -46,6 +47,7 @@ SUITES = {
     "typescript": "cd sdk/typescript && ./check.sh build && node --test build/test/recipes.test.js",
     "readme": "scripts/readme.py",
 }
+OPENAPI = "docs/openapi.json"
 TOUR = "docs/clients/command-line.md"
 LEVEL_SHOWN = re.compile(r"1,2,3 +- +\d+$", re.M)
 INSTALLED = ["sdk/python/.venv", "sdk/typescript/node_modules", "target/readme"]
@@ -60,6 +62,8 @@ def prepare(tree: Path) -> None:
     readme.fetch_wheels()
     readme.copy(BINARY, tree)
     previous.extract(tree, *PAGES, *TESTS, "sdk/typescript/test/recipes.test.ts")
+    # Today's TypeScript client generates its types from today's document.
+    shutil.copy(ROOT / OPENAPI, tree / OPENAPI)
     # A new feature level breaks no program.
     level = LEVEL_SHOWN.findall((ROOT / TOUR).read_text())[0]
     (tree / TOUR).write_text(LEVEL_SHOWN.sub(level, (tree / TOUR).read_text()))
