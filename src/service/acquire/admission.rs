@@ -28,7 +28,7 @@ pub struct Admission<'a> {
 }
 
 impl Admission<'_> {
-    /// Returns the ticket, if the request still has one.
+    /// Drops the ticket, if the request still has one.
     pub fn end(&mut self) {
         self.ticket = None;
     }
