@@ -46,14 +46,15 @@ def tenant(client, name):
     return f"{name}:a"
 
 
-def test_a_change_may_require_a_version(client, name):
+def test_a_change_may_require_a_version(worker, own_node, name):
+    client = Client(worker, own_node.url)
     version = client.call("resources.put", name, slots(3), create_only=True)["version"]
     assert client.call("resources.patch", name, slots(5), if_version=version)["version"] == version + 1
     for method, condition in (("put", {"create_only": True}), ("patch", {"if_version": version})):
         with pytest.raises(Failure, match="Conflict") as raised:
             client.call(f"resources.{method}", name, slots(6), **condition)
         assert raised.value["code"] == "version-conflict"
-    [view] = [view for view in client.call("resources.list") if view["name"] == name]
+    [view] = client.call("resources.list")
     assert (view["version"], view["limits"]["slots"]["quota"]) == (version + 1, 5)
 
 

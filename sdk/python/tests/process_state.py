@@ -14,6 +14,7 @@ from ratequeue import _limited
 from ratequeue._async import functions
 from ratequeue._core import log
 from ratequeue._core.outbox import OUTBOX
+from ratequeue._runtime.runner import all_runners
 from ratequeue._runtime.threads import ThreadRunner
 from ratequeue._wrap import proxies, routes
 from ratequeue._wrap.install import Installation
@@ -60,3 +61,6 @@ def _stop_background_requests() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(ThreadRunner, "_exchange", fail)
         eventually("the background requests end", have_ended, 30)
+    # A flush would wait for the cleanups that those threads have left, if their client is still referenced.
+    for runner in all_runners():
+        runner.core.deferred.give_up("the test has ended")
