@@ -227,8 +227,8 @@ lint-docs: ## Check the links in the Rust documentation
 test-install: ## Install the server and the Python client from git
 	scripts/dist/check-git-install.sh
 
-test-order: debug-build ## Run the Python and TypeScript tests in reverse, and shuffled by a new seed or by SEED=n
-	seed=$(or $(SEED),$$(date +%s)); for order in reverse $$seed; do for client in python typescript; do \
+test-order: debug-build ## Run the Python, TypeScript and shared tests in reverse, and shuffled by a new seed or by SEED=n
+	seed=$(or $(SEED),$$(date +%s)); for order in reverse $$seed; do for client in python typescript conformance; do \
 	  sdk/$$client/check.sh order $$order || { echo "To repeat: sdk/$$client/check.sh order $$order"; exit 1; }; \
 	done; done
 
