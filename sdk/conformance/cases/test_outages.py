@@ -198,7 +198,8 @@ def test_the_retry_timeout_does_not_count_a_suspension(worker, scripted):
     with worker.suspended():
         time.sleep(1.5)
     assert outcome_of(acquire) == "Unavailable"
-    assert time.monotonic() - began > 1.5 + 0.75
+    # The packages may give up a random pause before the end of the retry timeout.
+    assert time.monotonic() - began > 1.5 + (0.75 if worker.name == "rust" else 0.5)
 
 
 def test_a_waiter_fails_open_soon_after_its_node_has_hung(worker, own_node, own_process):
