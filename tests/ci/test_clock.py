@@ -49,3 +49,58 @@ def test_no_simulated_process_outlives_its_runner(ending):
         if not has_ended:
             signal.pidfd_send_signal(simulated.fileno(), signal.SIGKILL)
     assert has_ended
+
+
+INTERRUPTED_READS = """
+import os, signal, socket, threading, time
+signal.signal(signal.SIGINT, signal.default_int_handler)
+silent, (_, pipe) = socket.create_server(("127.0.0.1", 0)), os.pipe()
+
+def interrupt():
+    time.sleep(1)
+    os.write(pipe, b"x")  # This wakes every thread that polls.
+    os.sched_yield()
+    os.kill(os.getpid(), signal.SIGINT)
+
+for timeout in [5, None] * 30:
+    with socket.create_connection(silent.getsockname()) as connection:
+        connection.settimeout(timeout)
+        began = time.monotonic()
+        try:
+            threading.Thread(target=interrupt).start()
+            connection.recv(1)
+        except KeyboardInterrupt:
+            assert time.monotonic() - began < 2
+"""
+
+LARGE_TRANSFER = """
+import os, select, socket, sys, threading, time
+if sys.argv[1] == "pipe":
+    reader, writer = os.pipe()
+else:
+    server = socket.create_server(("127.0.0.1", 0))
+    writer, reader = socket.create_connection(server.getsockname()).detach(), server.accept()[0].detach()
+os.set_blocking(writer, False)
+
+def read():
+    while os.read(reader, 4096):
+        os.sched_yield()
+
+threading.Thread(target=read, daemon=True).start()
+began = time.monotonic()
+for _ in range(100):
+    assert select.select([], [writer], [], 60)[1]
+    os.write(writer, bytes(2**20))
+assert time.monotonic() - began < 1
+"""
+
+
+def test_a_signal_ends_a_blocking_read():
+    done = run(EXEC, sys.executable, "-c", INTERRUPTED_READS)
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize("channel", ["pipe", "socket"])
+def test_a_writer_that_waits_for_space_is_woken_at_once(channel):
+    done = run(EXEC, sys.executable, "-c", LARGE_TRANSFER, channel)
+    assert done.returncode == 0, done.stderr

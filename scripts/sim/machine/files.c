@@ -62,12 +62,12 @@ PUBLIC int select(int count, fd_set *restrict reads, fd_set *restrict writes, fd
   }
 }
 
-/* A descriptor that may keep its caller waiting is waited for here. */
-void until_ready(int file, short events) {
+/* A descriptor that may keep its caller waiting is waited for here. Returns 0 if a signal ends the wait. */
+int until_ready(int file, short events) {
   long flags = SYS(SYS_fcntl, file, F_GETFL, 0, 0, 0, 0);
-  if (flags < 0 || flags & O_NONBLOCK) return;
+  if (flags < 0 || flags & O_NONBLOCK) return 1;
   struct pollfd polled = {file, events, 0};
-  poll_until(&polled, 1, NEVER);
+  return poll_until(&polled, 1, NEVER) > 0;
 }
 
 /* A copy is what it is a copy of. A set of descriptors is often filled through a copy of the one by which it is waited for. */
@@ -143,7 +143,12 @@ PUBLIC ssize_t writev(int file, const struct iovec *parts, int count) {
 
 PUBLIC ssize_t read(int file, void *bytes, size_t size) {
   if (takes_part()) until_ready(file, POLLIN);
-  return got(file, SYS(SYS_read, file, bytes, size, 0, 0, 0));
+  long result = SYS(SYS_read, file, bytes, size, 0, 0, 0);
+  /* The writer of a full pipe may be polling for space. */
+  struct stat stat;
+  if (takes_part() && result >= PIPE_BUF && !of_file(file) && SYS(SYS_fstat, file, &stat, 0, 0, 0, 0) == 0 && S_ISFIFO(stat.st_mode))
+    touch(ANY, ANY);
+  return got(file, result);
 }
 
 PUBLIC ssize_t readv(int file, const struct iovec *parts, int count) {

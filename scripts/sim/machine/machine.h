@@ -155,7 +155,7 @@ void go_home(void);
 void send_home(void);
 
 /* files.c */
-void until_ready(int file, short events);
+int until_ready(int file, short events);
 
 /* network.c */
 struct iovec;

@@ -335,7 +335,7 @@ PUBLIC ssize_t sendmsg(int file, const struct msghdr *message, int flags) {
 }
 
 PUBLIC ssize_t recvfrom(int file, void *restrict bytes, size_t size, int flags, struct sockaddr *restrict who, socklen_t *restrict length) {
-  if (takes_part() && !(flags & MSG_DONTWAIT)) until_ready(file, POLLIN);
+  if (takes_part() && !(flags & MSG_DONTWAIT) && !until_ready(file, POLLIN)) return told(-EINTR);
   return got(file, SYS(SYS_recvfrom, file, bytes, size, flags, who, length));
 }
 

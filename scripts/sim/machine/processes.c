@@ -281,7 +281,8 @@ PUBLIC int kill(pid_t pid, int number) {
   } else {
     target->signals |= 1ULL << number;
     Thread *first = &machine->thread[target->first];
-    if (first->state == BLOCKED) first->state = READY, first->woken = SIGNAL;
+    /* A poll that was woken and has not run yet would otherwise find nothing, and wait again. */
+    if (first->state == BLOCKED || first->polls) first->state = READY, first->woken = SIGNAL;
   }
   return 0;
 }
