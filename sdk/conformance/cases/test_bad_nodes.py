@@ -8,7 +8,7 @@ from driver.client import Client
 from driver.crowd import Crowd, distinct, leave_all, timed_outcome
 from driver.scripted import always
 from driver.worker import CLIENTS, PACKAGES
-from virtual_clock import IS_VIRTUAL, bound
+from virtual_clock import bound
 from waiting import eventually
 
 pytestmark = [pytest.mark.simulated, pytest.mark.clients(*CLIENTS)]
@@ -81,11 +81,7 @@ def test_dead_idle_connections_cost_one_attempt_and_none_after_a_freeze(worker, 
 
 @pytest.mark.clients(*PACKAGES)
 @pytest.mark.parametrize(("silent_s", "is_reused"), [(0, True), (1.1, False)])
-def test_a_timeout_closes_idle_connections_only_to_a_silent_node(request, worker, scripted, silent_s, is_reused):
-    if worker.name == "typescript" and is_reused:
-        reason = "TypeScript closes them a moment later, at the error event of the request that it has destroyed"
-        # On the real clock, the next read may come before that event.
-        request.applymarker(pytest.mark.xfail(reason=reason, strict=IS_VIRTUAL))
+def test_a_timeout_closes_idle_connections_only_to_a_silent_node(worker, scripted, silent_s, is_reused):
     client = Client(worker, scripted.node({"acquire": ["hang"], "read": ["after 100: 200 held"]}))
     for read in [client.start_call("resources.stats", "r") for _ in range(8)]:
         read.result()

@@ -48,9 +48,7 @@ def test_unknown_response_fields_are_ignored(worker, client, node, gateway):
     ("status", "kind"),
     [(400, "ConfigurationError"), (401, "AuthError"), (403, "AuthError"), (429, "Rejected"), (503, "Unavailable")],
 )
-def test_an_unknown_error_code_is_classified_by_status(request, worker, scripted, status, kind):
-    if (worker.name, kind) == ("typescript", "AuthError"):
-        request.applymarker(pytest.mark.xfail(reason="TypeScript raises ConfigurationError", strict=True))
+def test_an_unknown_error_code_is_classified_by_status(worker, scripted, status, kind):
     url = scripted.node({"acquire": [problem(status, "novel", detail="The cause.", retry_after_ms=1500)]})
     with pytest.raises(Failure, match=r"The cause\.") as failure:
         Client(worker, url, retry_timeout_ms=1000).acquire("r", timeout_ms=0)

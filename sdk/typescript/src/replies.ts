@@ -39,6 +39,13 @@ export function endsAcquire(error: errors.RateQueueError): boolean {
   return error.budget !== undefined || final.some((type) => error instanceof type);
 }
 
+/** Returns the class for a code that this client does not know. */
+function classOfStatus(status: number): typeof errors.RateQueueError {
+  if (status >= 500) return errors.Unavailable;
+  if (status === 429) return errors.Rejected;
+  return status === 401 || status === 403 ? errors.AuthError : errors.ConfigurationError;
+}
+
 /** Builds the error for a failure response. `Unavailable` means that another node may be tried. */
 export function errorOf(reply: Reply): errors.RateQueueError {
   const { body, status } = reply;
@@ -50,12 +57,7 @@ export function errorOf(reply: Reply): errors.RateQueueError {
     return new errors.Unavailable(`A gateway at ${reply.url} responded with ${status}${advice}`, { status });
   }
   const code = body.code;
-  const fallback =
-    status >= 500 || code === OVERLOADED
-      ? errors.Unavailable
-      : status === 429
-        ? errors.Rejected
-        : errors.ConfigurationError;
+  const fallback = code === OVERLOADED ? errors.Unavailable : classOfStatus(status);
   const resource = text(body.resource);
   const given = text(body.detail) ?? text(body.title) ?? "Request failed";
   const detail = given.replace("discard_usage=true", "discardUsage: true");

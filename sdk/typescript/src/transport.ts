@@ -185,7 +185,11 @@ export class Transport {
       const request = this.#start(pool, call, deadlineMs);
       if (call.pool === "probe") request.on("socket", (socket) => socket.unref());
       if (!request.reusedSocket) this.#measureConnect(pool, request, sentAt);
+      let isFinished = false;
       const finish = (result: Reply | NoReply) => {
+        // Destroying the request below causes one more error.
+        if (isFinished) return;
+        isFinished = true;
         cancel();
         unsubscribe();
         resolve(result);
