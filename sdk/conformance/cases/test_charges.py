@@ -1,4 +1,4 @@
-"""What stays charged after a request, where one row of wire.json cannot express the case."""
+"""The charge that remains after a request, in cases that a row of wire.json cannot express."""
 
 import pytest
 from driver.chats import (

@@ -48,7 +48,7 @@ def create_template(node: Admin, **definition: Any) -> str:
 
 
 def create_priced(node: Admin, **definition: Any) -> str:
-    """Creates a resource with `COUNTERS`, `PRICES` and an ample budget of its own."""
+    """Creates a resource with `COUNTERS`, `PRICES` and a dedicated, ample budget."""
     budget = node.create(limits={"cap": per_day(10**9, "spend")})
     return node.create(**{"limits": COUNTERS, "prices": PRICES, "budgets": [budget], "usage_days": 2, **definition})
 
